@@ -41,7 +41,7 @@ const DNS_BYTES: usize = 4 << 10;
 /// The task of a DNS query that waits for a server or a recursor.
 const DNS_QUERY_BYTES: usize = 4 << 10;
 /// A blocking query of another agent, besides what RPC counts for every request.
-const PEER_QUERY_BYTES: usize = 8 << 10;
+const PEER_QUERY_BYTES: usize = 12 << 10;
 
 /// A client pauses for less between connecting and its request, or between two requests of a watch.
 const MIN_IDLE: Duration = Duration::from_secs(1);
