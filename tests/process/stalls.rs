@@ -1,5 +1,6 @@
 //! Real agents answer in time when a disk or a client stalls, and wait for a client that is only slow.
 
+use super::preload::preload;
 use super::{Agent, LONG, SOON, Site, eventually, text};
 use crate::http::{self, Answer, Request};
 use muster_agent::http::route_permissions;
@@ -200,6 +201,66 @@ fn a_restore_may_take_longer_than_the_deadline_while_it_moves() {
     let (status, _) = http::read_head(&mut BufReader::new(stream)).expect("a response");
     assert_eq!(status, "HTTP/1.1 200 OK");
     assert_eq!(server.value("up").as_deref(), Some("1"));
+}
+
+/// Once the file `SLOW` exists, the RPC port receives 25 kB a second.
+const SLOW_RPC: &str = r#"
+#include <arpa/inet.h>
+ssize_t recv(int fd, void *bytes, size_t room, int flags) {
+    struct sockaddr_in own = {0};
+    socklen_t size = sizeof own;
+    getsockname(fd, (struct sockaddr *) &own, &size);
+    int is_slow = ntohs(own.sin_port) == 8300 && room > 2048 && access(getenv("SLOW"), F_OK) == 0;
+
+    ssize_t got = syscall(SYS_recvfrom, fd, bytes, is_slow ? 2048 : room, flags, 0, 0);
+    if (is_slow && got == 2048) usleep(80000);
+    return got;
+}
+"#;
+
+#[test]
+#[ignore = "long tier"]
+fn one_piece_of_a_restore_may_take_longer_than_the_deadline_on_a_slow_link() {
+    let site = Site::new("restore-on-a-slow-link");
+    let slow = site.folder.join("slow");
+    let join = format!("-retry-join={}", site.address(1));
+
+    let mut servers =
+        [1, 2].map(|n| site.agent(n, &["-server", "-bootstrap-expect=2", &join, SHORT_HOLD]));
+    for server in &mut servers {
+        if !cfg!(target_os = "linux") || !preload(&site, server, SLOW_RPC) {
+            return;
+        }
+        server.variables.push(("SLOW", slow.display().to_string()));
+    }
+    servers.iter_mut().for_each(|server| _ = server.start());
+    await_cluster(&servers[0]);
+
+    // It must not compress.
+    let numbers = std::iter::successors(Some(1_u32), |n| {
+        Some(n.wrapping_mul(1_664_525).wrapping_add(1_013_904_223))
+    });
+    let value = String::from_iter(
+        numbers
+            .take(400_000)
+            .map(|n| char::from(33 + (n >> 24) as u8 % 94)),
+    );
+    assert!(servers[0].put("large", &value));
+
+    let leader = servers[0].json("/v1/status/leader").expect("a leader");
+    let is_leader = |it: &&Agent| leader == format!("{}:8300", it.address);
+    let leader = servers.iter().find(is_leader).expect("one of them");
+    let restore = Request {
+        method: "PUT".to_owned(),
+        body: Some(archive_of(leader)),
+        ..Request::get("/v1/snapshot", LONG + DEADLINE)
+    };
+
+    std::fs::write(slow, "").expect("written");
+    let began = std::time::Instant::now();
+    let answer = http::call(&leader.http, &restore).expect("a response");
+    assert_eq!(answer.status, 200, "{}", text(&answer.body));
+    assert!(began.elapsed() > DEADLINE, "the link was slow");
 }
 
 #[test]

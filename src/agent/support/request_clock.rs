@@ -31,7 +31,7 @@ pub struct RequestClock {
 }
 
 /// Keeps a request from expiring, until it is dropped.
-struct SupervisedWait<'a>(&'a RequestClock);
+pub(crate) struct SupervisedWait<'a>(&'a RequestClock);
 
 impl RequestClock {
     /// Begins to time a request. One for which this is not called never expires.
@@ -88,12 +88,14 @@ impl RequestClock {
 }
 
 impl SupervisedWait<'_> {
-    fn begin(clock: &RequestClock) -> SupervisedWait<'_> {
+    /// For a wait whose timeout covers only a part of it. Otherwise use [`RequestClock::supervised`].
+    pub(crate) fn begin(clock: &RequestClock) -> SupervisedWait<'_> {
         clock.supervised_waits.fetch_add(1, Ordering::Relaxed);
         SupervisedWait(clock)
     }
 
-    fn end(self, succeeded_at: Option<Instant>) {
+    /// `None` if the wait has failed.
+    pub(crate) fn end(self, succeeded_at: Option<Instant>) {
         match succeeded_at {
             Some(now) => self.0.note_progress(now),
             // The sweeps have passed the request over, and the next may come too late.

@@ -89,8 +89,10 @@ impl<R: Runtime> SnapshotArchives<R> {
             }
             Err(refusal) => {
                 // If the abort is lost too, the leader discards the restore after a timeout.
+                let forget = Command::Restore(RestoreCommand::Forget { restore });
                 let _ = self
-                    .restore_step(context, RestoreCommand::Forget { restore })
+                    .router
+                    .write_for(context, WriteSource::Own, forget)
                     .await;
                 Err(refusal)
             }
@@ -106,9 +108,8 @@ impl<R: Runtime> SnapshotArchives<R> {
         clock: &RequestClock,
     ) -> Result<Index, Refusal> {
         // A step is repeated until the request's deadline, so that an election does not waste the pieces before it.
-        self.restore_step(context, RestoreCommand::Begin { restore, bytes })
+        self.restore_step(context, RestoreCommand::Begin { restore, bytes }, clock)
             .await?;
-        clock.note_progress(R::now());
 
         let mut offset = 0;
         loop {
@@ -129,12 +130,11 @@ impl<R: Runtime> SnapshotArchives<R> {
                 bytes: piece.into(),
             };
 
-            self.restore_step(context, piece).await?;
-            clock.note_progress(R::now());
+            self.restore_step(context, piece, clock).await?;
             offset += length;
         }
 
-        self.restore_step(context, RestoreCommand::Commit { restore })
+        self.restore_step(context, RestoreCommand::Commit { restore }, clock)
             .await
     }
 
@@ -142,11 +142,10 @@ impl<R: Runtime> SnapshotArchives<R> {
         &self,
         context: CallContext<'_>,
         step: RestoreCommand,
+        clock: &RequestClock,
     ) -> Result<Index, Refusal> {
-        let writing = self
-            .router
-            .write_for(context, WriteSource::Own, Command::Restore(step));
-        let (index, reply) = writing.await?;
+        let (index, reply) = self.router.write_restore_step(context, step, clock).await?;
+        clock.note_progress(R::now());
 
         let rejected = |why| Refusal::Refused(format!("failed to restore snapshot: {why}"));
         reply.settled().map_err(rejected)?;

@@ -148,6 +148,9 @@ pub(crate) trait RoutedRequest: Send {
         deadline: Instant,
     ) -> impl Future<Output = AttemptEnd<Self::Response>> + Send;
 
+    /// Called when an attempt has failed, or none can begin.
+    fn note_failure(&mut self) {}
+
     /// Called before each pause.
     fn prepare_retry(&mut self) {}
 }
@@ -243,6 +246,7 @@ impl<R: Runtime> Router<R> {
                 RouteAction::ServeHere => request.serve(route.deadline()).await,
                 RouteAction::Send(hop) => request.send(hop, route.deadline()).await,
                 RouteAction::Wait(pause) => {
+                    request.note_failure();
                     request.prepare_retry();
                     let is_running = Box::pin(self.pause(pause)).await;
                     input = if is_running {
@@ -269,6 +273,9 @@ impl<R: Runtime> Router<R> {
                 AttemptEnd::NotReady(refusal) => (AttemptOutcome::NotReady, Some(refusal)),
                 AttemptEnd::Outdated => (AttemptOutcome::Outdated, None),
             };
+            if outcome != AttemptOutcome::Outdated {
+                request.note_failure();
+            }
             last_error = error.map(Box::new).or(last_error);
             input = RouteInput::Ended(outcome);
         }

@@ -89,6 +89,10 @@ impl<R: Runtime, Q: ClientRequest> RoutedRequest for Delegable<'_, R, Q> {
         self.request.send(hop, deadline)
     }
 
+    fn note_failure(&mut self) {
+        self.request.note_failure();
+    }
+
     fn prepare_retry(&mut self) {
         self.request.prepare_retry();
     }

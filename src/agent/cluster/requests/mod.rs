@@ -49,6 +49,7 @@ use crate::support::directory::Directory;
 use crate::support::lifecycle::Lifecycle;
 use crate::support::meters::{AgentCount, AgentMeters};
 use crate::support::pending_responses::PendingResponses;
+use crate::support::request_clock::{RequestClock, SupervisedWait};
 use crate::wire::{Answered, Refusal};
 use muster_config::{Config, Limits};
 use muster_leader::expiry::RenewalResult;
@@ -59,7 +60,7 @@ use muster_route::admission::{WriteSource, WriteTarget};
 use muster_rpc::RpcPool;
 use muster_runtime::Runtime;
 use muster_state::timers::Timer;
-use muster_state::{Command, Reply};
+use muster_state::{Command, Reply, RestoreCommand};
 use refusing_servers::RefusingServers;
 use request_limits::RequestLimiter;
 use std::future::Future;
@@ -198,6 +199,22 @@ impl<R: Runtime> Router<R> {
         command: Command,
     ) -> impl Future<Output = Result<(Index, Reply), Refusal>> + Send + 'a {
         self.call(write::RoutedWrite::new(self, context, source, command))
+    }
+
+    /// Commits a step of a restore. Like any write, its first attempt may take as long as the log moves. Its repetitions
+    /// count towards the deadline of `clock`, and so does a step for another datacenter.
+    pub(crate) fn write_restore_step<'a>(
+        &'a self,
+        context: CallContext<'a>,
+        step: RestoreCommand,
+        clock: &'a RequestClock,
+    ) -> impl Future<Output = Result<(Index, Reply), Refusal>> + Send + 'a {
+        let write =
+            write::RoutedWrite::new(self, context, WriteSource::Own, Command::Restore(step));
+        self.call(match self.other_datacenter(context.datacenter) {
+            None => write.supervised_by(SupervisedWait::begin(clock)),
+            Some(_) => write,
+        })
     }
 
     /// Restarts the TTL of a session or key. A new leader restarts every TTL, so a renewal survives a change of leader.

@@ -4,6 +4,7 @@ use super::leader_write::LeaderWrite;
 use super::write_queue::WritePermit;
 use super::{AttemptEnd, CallContext, ClientRequest, RequestSubject, RoutedRequest, Router};
 use crate::support::meters::AgentCount;
+use crate::support::request_clock::SupervisedWait;
 use crate::wire::policy::{self, RequestPolicy};
 use crate::wire::{AgentRequest, AgentResponse, FromResponse, Refusal, Relay};
 use futures_util::FutureExt;
@@ -30,6 +31,8 @@ pub(super) struct RoutedWrite<'a, R: Runtime> {
     command: Command,
     /// The write's turn among those that this agent forwards. It is kept only until the next attempt.
     permit: Option<WritePermit>,
+    /// Suspends the deadline of the client's request, until an attempt fails.
+    supervision: Option<SupervisedWait<'a>>,
 }
 
 impl<'a, R: Runtime> RoutedWrite<'a, R> {
@@ -45,6 +48,14 @@ impl<'a, R: Runtime> RoutedWrite<'a, R> {
             source,
             command,
             permit: None,
+            supervision: None,
+        }
+    }
+
+    pub fn supervised_by(self, wait: SupervisedWait<'a>) -> Self {
+        RoutedWrite {
+            supervision: Some(wait),
+            ..self
         }
     }
 
@@ -144,6 +155,12 @@ impl<R: Runtime> RoutedRequest for RoutedWrite<'_, R> {
             note_forwarded(&permit, &end);
         }
         before_reply::<R>(end).await
+    }
+
+    fn note_failure(&mut self) {
+        if let Some(wait) = self.supervision.take() {
+            wait.end(None);
+        }
     }
 
     fn prepare_retry(&mut self) {
