@@ -64,6 +64,26 @@ impl DnsOutage {
 #[cfg(test)]
 mod tests {
     use super::DnsOutage;
+    use muster_acl::{Grant, Rights};
+    use muster_config::DefaultPolicy;
+    use muster_model::AclId;
+
+    #[test]
+    fn only_a_tokens_new_permissions_discard_the_known_answers() {
+        let of_token = || {
+            Rights::of(
+                Grant::empty(AclId::from_u128(9)).into(),
+                DefaultPolicy::Deny,
+            )
+        };
+        let first = of_token();
+        let of_down_policy = Rights::UNRESTRICTED;
+
+        let mut outage = DnsOutage::default();
+        let discards =
+            [&first, &first, &of_down_policy, &first, &of_token()].map(|it| outage.serve(it));
+        assert_eq!(discards, [true, false, false, false, true]);
+    }
 
     #[test]
     fn one_task_retries_the_servers_until_one_responds() {

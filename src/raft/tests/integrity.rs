@@ -264,6 +264,27 @@ fn a_server_that_is_elected_during_its_repair_transfers_leadership() {
 }
 
 #[test]
+fn a_verification_names_a_server_whose_scrub_does_not_move() {
+    block_on(async {
+        let servers = Servers::new().await;
+        let follower = servers.raft(1);
+        let _stuck = follower.pause_scrubs().await;
+
+        let verification = servers.raft(0).verify_cluster().await;
+        let errors = Vec::from_iter(
+            verification
+                .servers
+                .iter()
+                .filter_map(|it| it.error.as_ref()),
+        );
+        assert!(
+            matches!(errors[..], [error] if error.contains("has read no file for 10s")),
+            "{errors:?}"
+        );
+    });
+}
+
+#[test]
 fn with_repair_off_a_state_that_differs_is_only_an_alarm() {
     block_on(async {
         let servers = Servers::new().await;
