@@ -233,7 +233,7 @@ fn one_piece_of_a_restore_may_take_longer_than_the_deadline_on_a_slow_link() {
         }
         server.variables.push(("SLOW", slow.display().to_string()));
     }
-    servers.iter_mut().for_each(|server| _ = server.start());
+    servers.iter_mut().for_each(Agent::start);
     await_cluster(&servers[0]);
 
     // It must not compress.

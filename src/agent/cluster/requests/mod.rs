@@ -201,8 +201,8 @@ impl<R: Runtime> Router<R> {
         self.call(write::RoutedWrite::new(self, context, source, command))
     }
 
-    /// Commits a step of a restore. Like any write, its first attempt may take as long as the log moves. Its repetitions
-    /// count towards the deadline of `clock`, and so does a step for another datacenter.
+    /// Commits a step of a restore. Like any write, its first attempt may take as long as the log moves. Its
+    /// repetitions count towards the deadline of `clock`, and so does a step for another datacenter.
     pub(crate) fn write_restore_step<'a>(
         &'a self,
         context: CallContext<'a>,
