@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// A 128-bit hash of a result's rows. Each row contributes its key and modify index, which identify its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Fingerprint(u64, u64);
+pub struct Fingerprint(u64, u64);
 
 /// Two hashers with different seeds.
 struct DoubleHash(DefaultHasher, DefaultHasher);

@@ -41,6 +41,7 @@ pub use answer::{Answer, CheckHistory, Instance, NodeServices, Rows, WholeNode};
 pub use auth::{AuthQuery, TokenDetail};
 pub use blocking::{BlockingDecision, Wait, judge, patience};
 pub use choice::{HealthFilter, PreparedFilter, RowFilter, RowShape};
+pub use fingerprint::Fingerprint;
 pub use instance_list::{InstanceList, ListBuilder, ListStretch, RowPosition};
 pub use muster_api::read::{CacheControl, ReadMode, ReadOptions};
 pub use near::sort_by_distance;

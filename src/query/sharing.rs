@@ -122,13 +122,9 @@ impl SharedRows {
         Arc::unwrap_or_clone(self.0).rows
     }
 
-    pub(super) fn fingerprint(&self) -> Option<Fingerprint> {
+    /// Lists with different fingerprints differ. `None` for a kind of rows that has none.
+    pub fn fingerprint(&self) -> Option<Fingerprint> {
         *self.0.fingerprint.get_or_init(|| Fingerprint::of(self))
-    }
-
-    /// A fast check: `true` proves that two shared lists differ.
-    pub fn fingerprint_differs(&self, other: &SharedRows) -> bool {
-        self.fingerprint() != other.fingerprint()
     }
 
     /// Precomputes the fingerprint that blocking queries compare, and the size of their responses.

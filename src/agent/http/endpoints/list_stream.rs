@@ -20,7 +20,7 @@ use muster_api::document::Document;
 use muster_api::history::{self, HistoryRequest};
 use muster_model::{Datacenter, Index};
 use muster_query::results::DocumentForm;
-use muster_query::{Query, ReadMode, ReadOptions, Rows, SharedRows};
+use muster_query::{Fingerprint, Query, ReadMode, ReadOptions, Rows, RowsIdentity, SharedRows};
 use muster_runtime::{Runtime, sleep};
 use muster_state::kv::HistoryWindow;
 use std::net::IpAddr;
@@ -39,12 +39,42 @@ struct ListFollower<B> {
     preference: Option<RequestPreference>,
     /// The client has the list as of this index; 0 if it has none.
     cursor: Index,
-    /// The list at `cursor`, if known. Its rows are shared with the state.
-    sent: Option<SharedRows>,
+    /// The list at `cursor`, if known.
+    sent: Option<SentList>,
     /// The stream's first event.
     first: Option<QueryAnswer>,
     /// An event whose preamble has been sent. Joining the two would copy it for each client.
     unsent: Option<Bytes>,
+}
+
+/// Recognizes a list without keeping its rows, which may be this stream's own copy.
+struct SentList {
+    /// Spares the encoding while others keep the same rows.
+    identity: Option<RowsIdentity>,
+    fingerprint: Option<Fingerprint>,
+    /// Of its JSON. Local check results and restores change that without changing the fingerprint.
+    checksum: u32,
+}
+
+impl SentList {
+    fn new(rows: &SharedRows, event: &[u8]) -> SentList {
+        let index_end = event.iter().position(|byte| *byte == b',');
+        let list = &event[index_end.expect("the list follows the index")..];
+
+        SentList {
+            identity: rows.identity(),
+            fingerprint: rows.fingerprint(),
+            checksum: crc32fast::hash(list),
+        }
+    }
+
+    fn is_of(&self, rows: &SharedRows) -> bool {
+        self.identity.is_some() && self.identity == rows.identity()
+    }
+
+    fn differs_from(&self, other: &SentList) -> bool {
+        (self.fingerprint, self.checksum) != (other.fingerprint, other.checksum)
+    }
 }
 
 pub(super) async fn follow<R: Runtime, B: Backend>(
@@ -147,20 +177,9 @@ impl<B: Backend> ListFollower<B> {
             preference.narrow(&mut rows);
         }
 
-        // The client's list may have included this agent's local check results, which its index does not reflect.
-        let may_be_old =
-            self.options.cached.is_some() || matches!(self.options.mode, ReadMode::Stale { .. });
-        let is_news = match self.sent.replace(rows.clone()) {
-            Some(sent) => sent.fingerprint_differs(&rows) || sent != rows,
-            None => self.cursor == 0 || answer.marks.changed > self.cursor || may_be_old,
-        };
-        self.cursor = index;
-        if !is_news {
+        let cursor = std::mem::replace(&mut self.cursor, index);
+        if self.sent.as_ref().is_some_and(|sent| sent.is_of(&rows)) {
             return Some(history::alive(index).into());
-        }
-
-        if has_own_verdicts {
-            part.extend_from_slice(OWN_CHECKS);
         }
 
         let datacenter = self.datacenter.clone();
@@ -170,21 +189,36 @@ impl<B: Backend> ListFollower<B> {
             writer: Arc::new(move |to, rows| write_event(to, index, rows, &datacenter)),
         };
         let form = DocumentForm::Event(index);
-        let event = match self
-            .documents
-            .write_whole::<R>(self.client, &draft, form)
-            .await
-        {
+        let writing = self.documents.write_whole::<R>(self.client, &draft, form);
+        let event = match writing.await {
             Ok(event) => event,
             Err(error) => {
                 // The client lacks this list, so the next read must not wait for a newer one.
                 (self.cursor, self.sent) = (0, None);
                 drop(draft);
                 sleep::<R>(AGAIN).await;
-                history::waiting(&error.text).into()
+
+                part.extend(history::waiting(&error.text));
+                return Some(part.into());
             }
         };
 
+        // The client's list may have included this agent's local check results, which its index does not reflect.
+        let may_be_old =
+            self.options.cached.is_some() || matches!(self.options.mode, ReadMode::Stale { .. });
+        let list = SentList::new(&draft.rows, &event);
+        let is_news = match &self.sent {
+            Some(sent) => sent.differs_from(&list),
+            None => cursor == 0 || answer.marks.changed > cursor || may_be_old,
+        };
+        self.sent = Some(list);
+        if !is_news {
+            return Some(history::alive(index).into());
+        }
+
+        if has_own_verdicts {
+            part.extend_from_slice(OWN_CHECKS);
+        }
         if part.is_empty() {
             return Some(event);
         }
