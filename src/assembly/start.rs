@@ -435,9 +435,7 @@ impl<R: Runtime> Agent<R> {
         let agent = self.clone();
         self.keep(async move {
             tokio::join!(
-                agent
-                    .subscriptions()
-                    .watch_for_outages(agent.local(), agent.lan()),
+                agent.subscriptions().watch_for_outages(agent.local()),
                 agent.router().quorum().report_majority(),
                 agent.router().pages().sweep_responses()
             );
@@ -514,12 +512,7 @@ impl<R: Runtime> Agent<R> {
         let config = self.config();
         let bootstrap = self.0.bootstrap.clone();
         bootstrap.set_join_pending(!config.start_join.is_empty() || !config.retry_join.is_empty());
-
-        let agent = self.clone();
-        self.keep(async move {
-            Box::pin(agent.await_founding()).await;
-            bootstrap.form_cluster().await;
-        });
+        self.keep(async move { bootstrap.form_cluster().await });
 
         let (agent, log) = (self.clone(), raft.clone());
         self.keep(async move {

@@ -4,5 +4,4 @@
 
 pub mod cluster_choice;
 pub mod discover;
-pub mod founding;
 pub mod server_tags;

@@ -21,7 +21,6 @@ mod integrity;
 mod joint_change;
 mod leader_restore;
 mod leadership;
-mod linearizable;
 mod log_disk;
 mod members;
 mod meters;

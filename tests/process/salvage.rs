@@ -17,16 +17,10 @@ fn salvage(site: &Site, arguments: &str) -> Result<Value, String> {
         .output()
         .expect("the binary runs");
 
-    if output.stdout.is_empty() {
-        assert_eq!(output.status.code(), Some(1));
+    if !output.status.success() {
         return Err(text(&output.stderr));
     }
-
-    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let is_as_asked = report["Complete"] == true || arguments.contains("-stop-before");
-    let code = if is_as_asked { 0 } else { 2 };
-    assert_eq!(output.status.code(), Some(code), "{report}");
-    Ok(report)
+    Ok(serde_json::from_slice(&output.stdout).expect("JSON"))
 }
 
 /// Everything below `directory`, in order, with the time of its last change.

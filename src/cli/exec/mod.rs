@@ -11,7 +11,6 @@ mod tests;
 use super::args::{Args, FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::QueryParams;
-use super::program::ProgramName;
 use super::report::{CommandResult, Report};
 use super::supervise::interruption;
 use base64::Engine;
@@ -69,7 +68,6 @@ struct ExecPlan {
     wait: Duration,
     replication: Duration,
     verbose: bool,
-    program: ProgramName,
 }
 
 impl ExecPlan {
@@ -99,7 +97,6 @@ impl ExecPlan {
             wait,
             replication,
             verbose: args.is_on("verbose"),
-            program: call.env.program(),
         })
     }
 }

@@ -80,7 +80,7 @@ pub enum AcquireResult {
     Ours(HeldPlace),
     /// All slots are taken. Holds the index to block on.
     Full(u64),
-    /// In the lock-delay of a holder that was lost.
+    /// Free, but in lock-delay because its last holder was lost.
     Delayed,
 }
 

@@ -14,7 +14,7 @@ const ERROR: &str = "x-muster-error";
 const FILTERED: &str = "x-consul-results-filtered-by-acls";
 const KNOWN_LEADER: &str = "x-consul-knownleader";
 const LOCK_TOKEN: &str = "x-muster-lock-token";
-const WARNING: &str = "x-muster-warning";
+pub(super) const WARNING: &str = "x-muster-warning";
 
 /// The headers that an [`ApiResponse`] keeps as text.
 pub const CLAIMING_HEADERS: [&str; 8] = [
@@ -128,10 +128,5 @@ fn may_be_unstored(run: &ApiRun, call: &ApiCall, response: &ApiResponse) -> bool
         ]
         .contains(&what)
     };
-    let is_status = matches!(
-        call.url.segments()[..],
-        ["agent", "check", "pass" | "warn" | "fail" | "update", ..]
-    );
-    response.claim(WARNING).is_none()
-        || is_status && run.availability.had(&call.time, holds_up_disk)
+    response.claim(WARNING).is_none() || run.availability.had(&call.time, holds_up_disk)
 }

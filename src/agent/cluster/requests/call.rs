@@ -343,8 +343,7 @@ impl<R: Runtime> Router<R> {
             let server = self.directory.to_ask().map(|server| server.addr);
             return WayToLeader::ClientAgent { server };
         };
-        // A deposed leader whose disk hangs cannot store its successor's term, and so still believes that it leads.
-        if raft.leadership().is_us() && self.detours.via().is_none() {
+        if raft.leadership().is_us() {
             return WayToLeader::Leader;
         }
 

@@ -37,7 +37,7 @@ pub(super) async fn members<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let pool = asked_pool(call);
+    let pool = pool_by_value(call);
     match (
         pool,
         call.params
@@ -127,7 +127,7 @@ pub(super) async fn log_level<R: Runtime, B: Backend>(
 
 pub(super) async fn join<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     call.backend
-        .join(call.name().into_owned(), asked_pool(call))
+        .join(call.name().into_owned(), pool_by_value(call))
         .await?;
     Ok(reply::empty(StatusCode::OK))
 }
@@ -160,12 +160,16 @@ pub(super) async fn reload<R: Runtime, B: Backend>(
 pub(super) async fn force_leave<B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
-    let trace = if call.params.switch("prune") {
+    let trace = if call.params.has("prune") {
         LeaveTrace::Pruned
     } else {
         LeaveTrace::Kept
     };
-    let pool = asked_pool(call);
+    let pool = if call.params.has("wan") {
+        PoolKind::Wan
+    } else {
+        PoolKind::Lan
+    };
     let name = call.name();
 
     // First, because the leader recognises a server by its entry in the pool.
@@ -247,8 +251,9 @@ async fn remove_forgotten<B: Backend>(
     }
 }
 
-fn asked_pool<B: Backend>(call: &RequestContext<'_, B>) -> PoolKind {
-    if call.params.switch("wan") {
+/// Any value of `wan` selects the WAN pool, even `false`.
+fn pool_by_value<B: Backend>(call: &RequestContext<'_, B>) -> PoolKind {
+    if call.params.value("wan").is_some() {
         PoolKind::Wan
     } else {
         PoolKind::Lan

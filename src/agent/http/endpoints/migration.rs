@@ -1,6 +1,7 @@
 //! `/v1/operator/migration`.
 
 use super::RequestContext;
+use super::identity::is_on;
 use crate::http::backend::Backend;
 use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
@@ -47,12 +48,12 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         (_, Some(name)) => {
             let node =
                 NodeName::parse(name).map_err(|error| ApiError::bad_request(error.to_string()))?;
-            if call.params.switch("cancel") {
+            if is_on(call, "cancel") {
                 MigrationOperation::CancelHost(node)
             } else {
                 MigrationOperation::Host {
                     node,
-                    back: call.params.switch("back"),
+                    back: is_on(call, "back"),
                 }
             }
         }
@@ -100,8 +101,8 @@ fn switch_options<B: Backend>(call: &RequestContext<'_, B>) -> Result<SwitchOpti
     });
 
     Ok(SwitchOptions {
-        force: call.params.switch("force"),
-        drop_set_aside: call.params.switch("drop-set-aside"),
+        force: is_on(call, "force"),
+        drop_set_aside: is_on(call, "drop-set-aside"),
         max_pause: max_pause.transpose()?,
     })
 }

@@ -359,7 +359,7 @@ pub(super) fn file_of(change: &FileChange) -> &RecordFile {
     }
 }
 
-pub(super) fn path_of(change: &FileChange) -> String {
+fn path_of(change: &FileChange) -> String {
     let file = file_of(change);
     format!("{}/{}", file.folder.path(), file.name)
 }
