@@ -88,6 +88,14 @@ impl RouteCrowd {
         members
             .for_each_concurrent(CONCURRENCY, CrowdMember::arrive)
             .await;
+
+        // Coordinates change by themselves, and a member that has seen the change does not wake for it.
+        if self.is_watched() {
+            let probed = self.probe.connection.exchange(&self.probe.request).await;
+            if let Some(probed) = probed.ok().filter(|it| it.status == 200) {
+                self.last_probed = probed;
+            }
+        }
     }
 
     /// If the route's result has changed, takes the watchers' responses, and lets them watch again.
