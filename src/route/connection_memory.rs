@@ -22,7 +22,7 @@ const PARKED_BYTES: usize = 4 << 10;
 const TLS_BYTES: usize = 12 << 10;
 /// What hyper's buffers and a request in progress add. The largest is a blocking query that is not parked.
 const BUFFERED_BYTES: usize = 29 << 10;
-/// What a parked blocking query for keys, health or the catalog adds. One that waits at a server takes the most.
+/// What a parked blocking query for keys, health or the catalog adds. A forwarded one takes the most.
 const WAITING_BYTES: usize = 10 << 10;
 /// The other endpoints share one larger future. The list of prepared queries takes the most, which is this much more.
 const SHARED_HANDLER_BYTES: usize = 10 << 10;
