@@ -3,7 +3,7 @@
 use super::ApiError;
 use super::catalog::{EmptyList, write_indexes, write_node, write_service_in, write_tags};
 use super::document::Document;
-use super::params::Params;
+use super::params::{Params, SwitchValue};
 use muster_model::{Datacenter, Preference, quote};
 use muster_state::checks::Check;
 use muster_state::nodes::Node;
@@ -95,10 +95,9 @@ pub fn preference(params: &Params<'_>) -> Result<Option<Preference>, ApiError> {
 /// # Errors
 /// 400 for any other value.
 pub fn passing(params: &Params<'_>) -> Result<bool, ApiError> {
-    match params.given("passing") {
-        None => Ok(false),
-        Some("" | "1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
-        Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
-        Some(_) => Err(ApiError::bad_request("Invalid value for ?passing")),
+    match params.switch_value("passing") {
+        SwitchValue::Bare | SwitchValue::On => Ok(true),
+        SwitchValue::Absent | SwitchValue::Off => Ok(false),
+        SwitchValue::Other(_) => Err(ApiError::bad_request("Invalid value for ?passing")),
     }
 }

@@ -1,7 +1,7 @@
 //! `/v1/operator/keyring`: keyring operations across all agents, and their results.
 
 use super::error::ApiError;
-use super::params::Params;
+use super::params::{Params, SwitchValue};
 use muster_gossip::KeyringChange;
 use muster_model::{ErrorKind, GossipKey, GossipKeyError, NodeName};
 use serde::{Deserialize, Serialize};
@@ -125,15 +125,10 @@ pub fn parse(
     datacenter: &str,
 ) -> Result<KeyringCall, ApiError> {
     let relays = relays(params)?;
-    let local_only = match params
-        .value("local-only")
-        .map(str::to_ascii_lowercase)
-        .as_deref()
-    {
-        None if !params.has("local-only") => false,
-        None | Some("true" | "t" | "1") => true,
-        Some("false" | "f" | "0") => false,
-        Some(other) => {
+    let local_only = match params.switch_value("local-only") {
+        SwitchValue::Bare | SwitchValue::On => true,
+        SwitchValue::Absent | SwitchValue::Off => false,
+        SwitchValue::Other(other) => {
             return Err(bad(format!(
                 "Error parsing local-only: {other:?} must be true or false"
             )));

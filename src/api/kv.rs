@@ -55,7 +55,7 @@ pub fn cleaned_key(key: &[u8]) -> Option<Vec<u8>> {
 
 /// Reads the parameters of a `GET` for the path `key`.
 pub fn lookup(key: &[u8], params: &Params<'_>) -> Result<KvRead, ApiError> {
-    if params.has("keys") {
+    if params.switch("keys") {
         // Clients still send the misspelled parameter, which is the older one.
         let separator = params
             .value("separator")
@@ -65,12 +65,12 @@ pub fn lookup(key: &[u8], params: &Params<'_>) -> Result<KvRead, ApiError> {
             separator: Key::from(separator),
         });
     }
-    if params.has("recurse") {
+    if params.switch("recurse") {
         return Ok(KvRead::Entries);
     }
     ensure_named(key)?;
     Ok(KvRead::Entry {
-        form: if params.has("raw") {
+        form: if params.switch("raw") {
             EntryForm::Raw
         } else {
             EntryForm::Json
@@ -118,7 +118,7 @@ pub fn put(key: &[u8], params: &Params<'_>) -> Result<Put, ApiError> {
     refuse_conflict(params, &["ttl", "acquire", "release", "ttl-refresh"])?;
     refuse_conflict(params, &["fence", "ttl-refresh"])?;
     refuse_conflict(params, &["sequence", "cas", "release", "ttl-refresh"])?;
-    if params.has("ttl-refresh") {
+    if params.switch("ttl-refresh") {
         return Ok(Put::Refresh);
     }
     let flags = params.given("flags").map_or(Ok(0), unsigned)?;
@@ -192,7 +192,7 @@ pub enum Delete {
 /// Reads the parameters of a `DELETE` of the path `key`.
 pub fn delete(key: &[u8], params: &Params<'_>) -> Result<Delete, ApiError> {
     refuse_conflict(params, &["recurse", "cas"])?;
-    if params.has("recurse") {
+    if params.switch("recurse") {
         return Ok(Delete::Tree);
     }
     ensure_named(key)?;

@@ -74,7 +74,7 @@ pub fn monitor(params: &Params<'_>) -> Result<Monitor, ApiError> {
         .ok_or_else(|| ApiError::bad_request(format!("Unknown log level: {name}")))?;
     Ok(Monitor {
         level,
-        form: if params.has("logjson") {
+        form: if params.switch("logjson") {
             LineFormat::Json
         } else {
             LineFormat::Text

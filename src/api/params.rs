@@ -1,5 +1,6 @@
 //! URL query strings, parsed like Go's `url.ParseQuery`.
 
+use muster_model::if_planted;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::borrow::Cow;
 
@@ -10,6 +11,55 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~')
     .remove(b' ');
+
+/// The parameters that are on or off. `tidy` keeps them from being read like a value.
+const SWITCHES: &[&str] = &[
+    "back",
+    "cached",
+    "cancel",
+    "consistent",
+    "count-passing",
+    "debug",
+    "drop-set-aside",
+    "enable",
+    "expanded",
+    "force",
+    "global",
+    "history",
+    "keys",
+    "leader",
+    "local-only",
+    "logjson",
+    "passing",
+    "pem",
+    "pretty",
+    "prune",
+    "quick",
+    "raw",
+    "recurse",
+    "replace-existing-checks",
+    "sequence",
+    "stale",
+    "stream",
+    "ttl-refresh",
+    "wan",
+    "with-ttl",
+];
+
+/// How a request has set a switch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SwitchValue<'a> {
+    /// It was not given.
+    Absent,
+    /// It has no value, as in `?recurse`.
+    Bare,
+    /// `1`, `t` or `true`.
+    On,
+    /// `0`, `f`, `false`, `no` or `off`.
+    Off,
+    /// Any other text, as in `?stale=stale`.
+    Other(&'a str),
+}
 
 /// Names and values in the order given. A name without `=` has an empty value; pairs that are not validly escaped are
 /// left out.
@@ -33,9 +83,38 @@ impl<'a> Params<'a> {
         }
     }
 
-    /// Whether `name` was given, with a value or without.
+    /// Whether the switch `name` is given, and not set to false.
+    pub fn switch(&self, name: &str) -> bool {
+        if_planted!("switch-always-on" => return self.given(name).is_some());
+        !matches!(
+            self.switch_value(name),
+            SwitchValue::Absent | SwitchValue::Off
+        )
+    }
+
+    /// The value of the switch `name`, in any case of letters, for an endpoint that refuses some.
+    pub fn switch_value(&self, name: &str) -> SwitchValue<'_> {
+        debug_assert!(SWITCHES.contains(&name), "{name} is listed as a switch");
+
+        let Some(text) = self.given(name) else {
+            return SwitchValue::Absent;
+        };
+        let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+
+        if text.is_empty() {
+            SwitchValue::Bare
+        } else if is_among(&["1", "t", "true"]) {
+            SwitchValue::On
+        } else if is_among(&["0", "f", "false", "no", "off"]) {
+            SwitchValue::Off
+        } else {
+            SwitchValue::Other(text)
+        }
+    }
+
+    /// Whether `name` has an effect: it is given, and is no switch that is off.
     pub fn has(&self, name: &str) -> bool {
-        self.pairs.iter().any(|(given, _)| given == name)
+        self.given(name).is_some() && (!SWITCHES.contains(&name) || self.switch(name))
     }
 
     /// The first value of `name`; `None` if it was not given or is empty.
@@ -92,18 +171,39 @@ fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Params;
+    use super::{Params, SWITCHES};
+
+    #[test]
+    fn a_switch_is_on_unless_it_is_set_to_false() {
+        let on = ["", "=", "=1", "=True", "=stale", "=yes"].map(|value| (value, true));
+        let off =
+            ["=0", "=f", "=false", "=False", "=FALSE", "=no", "=Off"].map(|value| (value, false));
+
+        for name in SWITCHES {
+            assert!(!Params::parse("other").switch(name));
+            for (value, is_on) in on.into_iter().chain(off) {
+                let query = format!("{name}{value}");
+                let params = Params::parse(&query);
+                assert_eq!(
+                    (params.switch(name), params.has(name)),
+                    (is_on, is_on),
+                    "{query}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_value_of_zero_still_has_an_effect() {
+        assert!(Params::parse("cas=0").has("cas"));
+    }
 
     #[test]
     fn a_name_without_a_value_is_there_and_empty() {
         let params = Params::parse("passing&tag=a&tag=b&x=");
-        assert!(params.has("passing") && params.has("x") && !params.has("pass"));
+        assert!(params.switch("passing") && params.has("x") && !params.has("pass"));
         assert_eq!(
-            (
-                params.value("passing"),
-                params.value("tag"),
-                params.given("x")
-            ),
+            (params.value("x"), params.value("tag"), params.given("x")),
             (None, Some("a"), Some(""))
         );
         assert_eq!(params.all("tag").collect::<Vec<_>>(), ["a", "b"]);

@@ -91,7 +91,7 @@ impl ReadOptions {
             None => 0,
             Some(index) => index.map_err(|_| ApiError::bad_request("Invalid index"))?,
         };
-        let cached = params.has("cached").then(CacheControl::default);
+        let cached = params.switch("cached").then(CacheControl::default);
         Ok(ReadOptions {
             requester: Requester::Anonymous,
             mode: mode(params)?,
@@ -115,12 +115,12 @@ fn mode(params: &Params<'_>) -> Result<ReadMode, ApiError> {
             )));
         }
     };
-    let stale = params.has("stale") || max_age.is_some();
-    match (stale, params.has("consistent")) {
+    let stale = params.switch("stale") || max_age.is_some();
+    match (stale, params.switch("consistent")) {
         (true, true) => Err(ApiError::bad_request(
             "Cannot specify ?stale with ?consistent, conflicting semantics.",
         )),
-        (false, true) if params.has("cached") => Err(ApiError::bad_request(
+        (false, true) if params.switch("cached") => Err(ApiError::bad_request(
             "Cannot specify ?cached with ?consistent, conflicting semantics.",
         )),
         (false, true) => Ok(ReadMode::Consistent),

@@ -171,5 +171,11 @@ impl<R: Runtime> Agent<R> {
         self.router()
             .directory()
             .learn(members, &self.config().datacenter, &self.history());
+
+        if let Some(raft) = self.raft() {
+            let servers = self.router().directory().all();
+            let failed = servers.iter().filter(|it| !it.is_alive());
+            raft.set_failed_servers(failed.map(|it| it.id).collect());
+        }
     }
 }

@@ -10,6 +10,7 @@ mod cluster_choice;
 mod cluster_mark;
 mod explain;
 mod first_start;
+mod founding;
 mod handle;
 mod heartbeats;
 mod identity;

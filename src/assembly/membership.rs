@@ -44,12 +44,12 @@ const MAX_LOGGED_HOSTS: usize = 32;
 
 /// What a list of entries stands for at one moment.
 #[derive(Default)]
-struct JoinTargets {
-    hosts: Vec<String>,
+pub(super) struct JoinTargets {
+    pub hosts: Vec<String>,
     /// Why entries yielded no host.
-    failures: Vec<String>,
+    pub failures: Vec<String>,
     /// Whether an entry is a lookup, whose result may change.
-    may_grow: bool,
+    pub may_grow: bool,
 }
 
 /// Why a join reached no agent.
@@ -157,7 +157,7 @@ impl<R: Runtime> Agent<R> {
     }
 
     /// The hosts that the configured `entries` stand for. Joins over HTTP never come here: `exec=` runs commands.
-    async fn look_up(&self, entries: &[String]) -> JoinTargets {
+    pub(super) async fn look_up(&self, entries: &[String]) -> JoinTargets {
         let mut targets = JoinTargets::default();
         let mut lookups = Vec::new();
         for entry in entries {
@@ -268,25 +268,23 @@ impl<R: Runtime> Agent<R> {
     /// Whether one of `targets` is this agent. Consul counts that as a successful join, which lets all servers share
     /// one list.
     async fn is_among(&self, pool: PoolKind, targets: &JoinTargets) -> bool {
-        let (bound, advertised) = (
-            self.pool_of(pool).local_addr(),
-            self.pool_of(pool).local().addr(),
-        );
+        let port = self.pool_of(pool).local_addr().port();
         for host in &targets.hosts {
-            for addr in addresses_of::<R>(host, bound.port())
-                .await
-                .unwrap_or_default()
-            {
-                let may_be_bound = bound.ip().is_unspecified() && addr.port() == bound.port();
-                if addr == bound
-                    || addr == advertised
-                    || (may_be_bound && is_local::<R>(addr).await)
-                {
+            for addr in addresses_of::<R>(host, port).await.unwrap_or_default() {
+                if self.is_own_address(pool, addr).await {
                     return true;
                 }
             }
         }
         false
+    }
+
+    pub(super) async fn is_own_address(&self, pool: PoolKind, addr: SocketAddr) -> bool {
+        let bound = self.pool_of(pool).local_addr();
+        let advertised = self.pool_of(pool).local().addr();
+        let may_be_bound = bound.ip().is_unspecified() && addr.port() == bound.port();
+
+        addr == bound || addr == advertised || (may_be_bound && is_local::<R>(addr).await)
     }
 
     /// Joins `start_join` or `start_join_wan`. It retries only on a name conflict: if the name belongs to the dead node

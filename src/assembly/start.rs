@@ -435,7 +435,9 @@ impl<R: Runtime> Agent<R> {
         let agent = self.clone();
         self.keep(async move {
             tokio::join!(
-                agent.subscriptions().watch_for_outages(agent.local()),
+                agent
+                    .subscriptions()
+                    .watch_for_outages(agent.local(), agent.lan()),
                 agent.router().quorum().report_majority(),
                 agent.router().pages().sweep_responses()
             );
@@ -512,7 +514,12 @@ impl<R: Runtime> Agent<R> {
         let config = self.config();
         let bootstrap = self.0.bootstrap.clone();
         bootstrap.set_join_pending(!config.start_join.is_empty() || !config.retry_join.is_empty());
-        self.keep(async move { bootstrap.form_cluster().await });
+
+        let agent = self.clone();
+        self.keep(async move {
+            Box::pin(agent.await_founding()).await;
+            bootstrap.form_cluster().await;
+        });
 
         let (agent, log) = (self.clone(), raft.clone());
         self.keep(async move {

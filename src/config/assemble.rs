@@ -91,6 +91,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         dev: profile == DefaultsProfile::Dev,
         server: role == AgentRole::Server,
         bootstrap_expect,
+        is_bootstrap_ordered: profile == DefaultsProfile::Dev || reader.switch("bootstrap", false),
         read_replica: read_replica(reader, role),
         listen: addresses.listen,
         tls,

@@ -8,7 +8,7 @@ use super::reader::SettingsReader;
 use super::{JoinEntry, template};
 
 const BOOTSTRAPS_ALONE: &str = "bootstrap = true: this server forms a cluster of its own; do not use it on more than one server";
-const EXPECTS_ONE: &str = "bootstrap_expect is 1, the same as bootstrap = true: this server forms a cluster of its own; do not use unless that is meant";
+const EXPECTS_ONE: &str = "bootstrap_expect is 1: this server forms a cluster of its own, unless its join addresses may lead to one";
 
 impl Config {
     /// Whether one of [`Config::warnings`] is merely informational: a server with nobody to join forms a cluster by

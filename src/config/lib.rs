@@ -118,6 +118,8 @@ pub struct Config {
     /// `bootstrap_expect`: form the first cluster when this many servers see one another; 0 waits to be added.
     /// `bootstrap` is 1.
     pub bootstrap_expect: u32,
+    /// `bootstrap` or `-dev`: form the cluster even if the join addresses do not answer.
+    pub is_bootstrap_ordered: bool,
     /// `read_replica` (`non_voting_server`): replicate but never vote.
     pub read_replica: bool,
     /// `secure`, `auto_encrypt` and `auto_config`.
@@ -277,6 +279,8 @@ pub struct RaftTuning {
     pub trailing_logs: u64,
     /// `raft_state_repair`: whether a server whose state differs from the majority's replaces it.
     pub repairs_state: bool,
+    /// `performance.read_lease`: whether default reads and renewals may rely on the leader's lease.
+    pub has_read_lease: bool,
 }
 
 impl RaftTuning {

@@ -144,6 +144,7 @@ pub(super) fn raft(reader: &mut SettingsReader<'_>) -> RaftTuning {
     let threshold = reader.count_or_default("raft_snapshot_threshold", 0);
     let is_threshold_default = threshold == 0;
     RaftTuning {
+        has_read_lease: reader.switch("performance.read_lease", false),
         multiplier: u32::try_from(multiplier.clamp(1, 10)).expect("clamped"),
         snapshot_threshold: if is_threshold_default {
             16_384

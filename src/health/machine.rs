@@ -81,6 +81,11 @@ impl Checks {
         }
     }
 
+    /// The status against which a check's next result is compared.
+    pub fn status_of(&self, check: &str) -> Option<CheckStatus> {
+        Some(self.entries[self.names.get(check)?].verdict.status)
+    }
+
     fn watch(&mut self, now: Instant, definition: Arc<CheckDefinition>, verdict: CheckResult) {
         let id: CheckId = definition.id.as_str().into();
         let ordinal = self.names.get(&id).copied().unwrap_or_else(|| {

@@ -4,4 +4,5 @@
 
 pub mod cluster_choice;
 pub mod discover;
+pub mod founding;
 pub mod server_tags;

@@ -18,8 +18,9 @@ use std::fmt;
 /// | 5 | 0.4.0 | optional fields; finalized upgrades; renewals, reusable join tokens; staged switch; logins; journal |
 /// | 6 | 0.5.0 | changes of ACLs, revocations and rotations in the journal, with authors; key history by time |
 /// | 7 | 0.6.0 | large log entries; shared and confirmed views; Go's syntax in templates; lock queries; tag checks |
+/// | 8 | 0.7.0 | restores that raise the index by the clock; followers that confirm their own reads |
 ///
-/// All of these are frozen, because they are released. A new format opens level 8, which waits for `finalize`.
+/// Levels up to 7 are frozen, because they are released.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FormatLevel(u8);
 
@@ -68,13 +69,17 @@ impl FormatLevel {
     pub const GO_TEMPLATES: FormatLevel = FormatLevel(7);
     /// Required for a prepared query that follows a lock, for tag checks in the catalog, and for filters on `Locality`.
     pub const ROLES_AND_ZONES: FormatLevel = FormatLevel(7);
+    /// Required for a restore to give tokens above those of a lost cluster, and to keep dead nodes critical.
+    pub const CLOCKED_RESTORES: FormatLevel = FormatLevel(8);
+    /// Required for a follower's request for a read index to count as its confirmation.
+    pub const CONFIRMING_FOLLOWERS: FormatLevel = FormatLevel(8);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     pub const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);
     /// The newest level that the previous release reads. So does every agent of the cluster.
     pub const PREVIOUS: FormatLevel = FormatLevel(7);
     /// The newest level that this release reads.
-    pub const NEWEST: FormatLevel = FormatLevel(7);
+    pub const NEWEST: FormatLevel = FormatLevel(8);
     /// The gossip tag in which a server advertises its newest level. Without it, level 0 is assumed.
     pub const TAG: &str = "format";
 
@@ -113,7 +118,8 @@ impl FormatLevel {
             4 => "0.3.0",
             5 => "0.4.0",
             6 => "0.5.0",
-            7.. => "0.6.0",
+            7 => "0.6.0",
+            8.. => "0.7.0",
         }
     }
 

@@ -13,10 +13,6 @@ use std::time::Duration;
 /// How long a task waits at a point where a fault is about to strike.
 pub const TRAP_PAUSE: Duration = Duration::from_micros(1);
 
-/// The buggify point at which this release reads one more format level than it has formats for. So a run reaches the
-/// steps of an upgrade that only a new level takes.
-pub const NEXT_LEVEL: &str = "next-level";
-
 /// The switches of a run, and their counters.
 #[derive(Debug, Default)]
 pub struct RunSwitches {
@@ -173,8 +169,6 @@ pub fn announced_release() -> &'static str {
 pub fn announced_format() -> FormatLevel {
     if is_older_release() {
         FormatLevel::PREVIOUS
-    } else if switches(|run| run.rare.contains(NEXT_LEVEL)) {
-        FormatLevel::NEWEST.next()
     } else {
         FormatLevel::NEWEST
     }

@@ -460,6 +460,7 @@ mod tests {
                 snapshot_interval: std::time::Duration::MAX,
                 trailing_logs: 1,
                 repairs_state: true,
+                has_read_lease: false,
             };
             standing(900, log, 100_000).threshold(&tuning).is_some()
         };

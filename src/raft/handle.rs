@@ -1,6 +1,5 @@
 //! [`Raft`], the handle to this server's Raft node.
 
-use super::config;
 use super::contacts::Contacts;
 use super::election::ElectionDriver;
 use super::errors::{LeaderHint, ReadError};
@@ -10,27 +9,24 @@ use super::integrity::{Integrity, ReplicaDriver};
 use super::leadership::{Leadership, RaftRole};
 use super::log_disk::{DiskSpace, LogDisk};
 use super::meters::RaftMeters;
-use super::network::LeadershipProbe;
 use super::observe::Observer;
 use super::proposal_batches::ProposalBatcher;
-use super::read::{ReadProof, Rounds};
-use super::read_index;
+use super::read::Rounds;
+use super::read_index::QuorumProver;
 use super::recent_proof::RecentProof;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::StateMachine;
 use super::types::Types;
 use super::view::{PublishedViews, TooManyWaiters, View};
 use arc_swap::ArcSwap;
-use futures_util::FutureExt;
 use muster_config::RaftTuning;
-use muster_model::simulation::{if_planted, reached};
 use muster_model::{Index, Instant, NodeId, Topic};
-use muster_runtime::{Elapsed, Runtime, watch};
+use muster_runtime::{Runtime, watch};
 use openraft::errors::ForwardToLeader;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// openraft with our types.
@@ -42,11 +38,18 @@ type ChunkAcknowledged = dyn Fn(NodeId, SocketAddr) -> Option<Instant> + Send + 
 /// The consistency of a linearizable read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Consistency {
-    /// A lease read while the leader's lease holds, with a margin for 5 % clock drift, and ReadIndex otherwise. This is
-    /// Consul's `default` mode, which in Consul can be briefly stale after a partition.
+    /// Like `Consistent`. With `performance.read_lease` it is a lease read while the leader's lease holds, with a margin
+    /// for 5 % clock drift.
     Default,
     /// Always ReadIndex, which depends on no clock (Ongaro's dissertation, section 6.4).
     Consistent,
+    /// The same, for reads at a follower that has voted in no later term since they arrived.
+    ConfirmedBy {
+        /// The follower.
+        follower: NodeId,
+        /// The term of its leader.
+        term: u64,
+    },
 }
 
 /// This server's Raft node: proposals, reads, watches and membership changes. Cheap to clone.
@@ -69,9 +72,9 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) batcher: ProposalBatcher<R>,
     /// How many leadership transfers are holding back new proposals.
     pub(super) proposal_pauses: AtomicU64,
-    pub(super) default_reads: Arc<Rounds>,
-    pub(super) consistent_reads: Arc<Rounds>,
-    pub(super) probe: LeadershipProbe<R>,
+    pub(super) lease_rounds: Arc<Rounds>,
+    pub(super) quorum_rounds: Arc<Rounds>,
+    pub(super) prover: Arc<QuorumProver<R>>,
     pub(super) recent_proof: Arc<RecentProof>,
     pub(super) space: Arc<dyn LogDisk>,
     /// See [`LogDisk::under_way`].
@@ -92,6 +95,8 @@ pub(super) struct RaftInner<R: Runtime> {
     /// See [`Raft::is_lagging`].
     pub(super) lagging: watch::Sender<bool>,
     pub(super) freshness: LogCurrency,
+    /// See [`Raft::set_failed_servers`].
+    pub(super) failed_servers: ArcSwap<BTreeSet<NodeId>>,
     /// The arrival of the leader's last message, in nanoseconds of [`Runtime::boot_time`]; 0 is never.
     pub(super) leader_seen: AtomicU64,
     /// Until when this leader's quorum check is cached.
@@ -122,6 +127,11 @@ impl<R: Runtime> Raft<R> {
             // Wakes the compaction task, which sleeps for the old interval.
             self.0.space.grown().notify_one();
         }
+    }
+
+    /// Names the servers that gossip knows to be down. A leader does not count on their votes for its successor.
+    pub fn set_failed_servers(&self, servers: BTreeSet<NodeId>) {
+        self.0.failed_servers.store(Arc::new(servers));
     }
 
     /// The newest applied state on this server, which may lag behind the leader's.
@@ -184,83 +194,6 @@ impl<R: Runtime> Raft<R> {
                 return Ok(view);
             }
             self.applied(at.max(view.log) + 1).await?;
-        }
-    }
-
-    /// On the leader: a view with every write that was acknowledged, or applied by any server, before this call.
-    ///
-    /// Reads share a leadership proof if it starts after they arrived. Under a valid lease a proof costs one message to
-    /// openraft, and default reads reuse it briefly.
-    pub async fn read_view(&self, consistency: Consistency) -> Result<Arc<View>, ReadError> {
-        if_planted!("unproven-reads" => return Ok(self.view()));
-        if self.is_quarantined() {
-            return Err(ReadError::Unsettled);
-        }
-
-        let index = match consistency {
-            // A leader that has slept would take its lease for valid, unless its clock ran on.
-            Consistency::Default if R::boot_time_counts_sleep() => {
-                let recent = self.0.recent_proof.at(R::boot_time());
-                reached("reused-proof", recent.is_some());
-                match recent {
-                    Some(index) => index,
-                    None => {
-                        self.0
-                            .default_reads
-                            .join::<R>(|| self.prove_by_lease().boxed())
-                            .await?
-                    }
-                }
-            }
-            Consistency::Default | Consistency::Consistent => {
-                let began = R::now();
-                let index = self
-                    .0
-                    .consistent_reads
-                    .join::<R>(|| self.prove_by_quorum().boxed())
-                    .await?;
-                self.0.meters.consistent_reads.since::<R>(began);
-                index
-            }
-        };
-        let (index, view) = (index.max(self.0.recent_proof.announced()), self.view());
-        if view.log >= index {
-            return Ok(view);
-        }
-        self.applied(index).await?;
-        Ok(self.view())
-    }
-
-    /// [`read_view`](Raft::read_view) with a [`commit_timeout`](Raft::commit_timeout). Most reads need no timer.
-    pub async fn read_view_within(
-        &self,
-        time: Duration,
-        consistency: Consistency,
-    ) -> Result<Result<Arc<View>, ReadError>, Elapsed> {
-        let mut view = std::pin::pin!(self.read_view(consistency));
-        match view.as_mut().now_or_never() {
-            Some(view) => Ok(view),
-            None => Box::pin(self.commit_timeout(time, view)).await,
-        }
-    }
-
-    fn prove_by_quorum(&self) -> impl Future<Output = ReadProof> + use<R> {
-        let (core, probe) = (self.0.core.clone(), self.0.probe.clone());
-        read_index::by_quorum(core, probe, self.watch_leadership())
-    }
-
-    fn prove_by_lease(&self) -> impl Future<Output = ReadProof> + use<R> {
-        let (core, recent, reuse) = (
-            self.0.core.clone(),
-            self.0.recent_proof.clone(),
-            config::proof_reuse(),
-        );
-        let age = config::read_lease(&self.0.tuning) - reuse;
-        async move {
-            let (ticket, began) = (recent.ticket(), R::boot_time());
-            let index = read_index::by_lease::<R>(&core, age).await?;
-            recent.keep(ticket, index, began + reuse);
-            Ok(index)
         }
     }
 

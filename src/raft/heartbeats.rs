@@ -143,6 +143,7 @@ impl<R: Runtime> Raft<R> {
         LeaderReport {
             term,
             cut_off: cut_off.collect(),
+            failed: self.0.failed_servers.load_full(),
             hears_quorum,
             is_starting: now.since(contacts.since) < contacts.election_took * 2,
             has_committed: committed.is_some_and(|id| id.committed_leader_id().term == term),

@@ -21,6 +21,7 @@ mod integrity;
 mod joint_change;
 mod leader_restore;
 mod leadership;
+mod linearizable;
 mod log_disk;
 mod members;
 mod meters;

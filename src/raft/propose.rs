@@ -48,16 +48,17 @@ impl<R: Runtime> Raft<R> {
     ///
     /// If the future is dropped, the command may still take effect.
     pub async fn propose(&self, command: Command) -> Result<(Index, Reply), ProposeError> {
-        let (index, reply) = self.propose_holding(command, None, None).await?;
+        let (index, reply) = self.propose_holding(command, None, None, None).await?;
         Ok((index, reply.listed()))
     }
 
     /// The same, and keeps `reservation` until the entry is applied or discarded, even if the future is dropped. The
-    /// trees that a transaction reads are not listed.
+    /// trees that a transaction reads are not listed. With a `term`, it is refused in any later one.
     pub async fn propose_holding(
         &self,
         command: Command,
         author: Option<AclId>,
+        term: Option<u64>,
         reservation: Option<Arc<dyn Send + Sync>>,
     ) -> Result<(Index, Reply), ProposeError> {
         // Deletes are accepted as long as any space is left, because that is how an operator frees some.
@@ -93,6 +94,9 @@ impl<R: Runtime> Raft<R> {
             && self.leadership().is_us()
             && !matches!(command, Command::Nothing)
         {
+            return Err(ProposeError::Unsettled);
+        }
+        if term.is_some_and(|term| self.0.prover.has_left(term)) {
             return Err(ProposeError::Unsettled);
         }
         let answers_early = is_planted("early-acknowledgement")
@@ -142,6 +146,18 @@ impl<R: Runtime> Raft<R> {
             )),
             Err(Elapsed) => Err(ProposeError::Unknown),
         }
+    }
+
+    /// Whether an entry without effect commits, on the terms of an ordinary command.
+    pub async fn is_committing(&self) -> bool {
+        if self.space() == DiskSpace::Short {
+            self.offer_place("the disk is full");
+            return false;
+        }
+
+        // Reaping is harmless at any time.
+        let probe = Command::Kv(KvCommand::ReapTombstones);
+        self.await_own_disk().await.is_ok() && self.propose(probe).await.is_ok()
     }
 
     /// Waits `time` for `proposal`, and longer while this leader has a quorum and sees progress: it commits entries, or

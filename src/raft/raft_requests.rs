@@ -181,6 +181,7 @@ impl<R: Runtime> Raft<R> {
             request.vote.leader_id.voted_for,
         );
         let reply = self.cast_vote(request).await.map_err(text)?;
+        self.0.recent_proof.note_vote(reply.vote.leader_id.term);
         self.0.recent_proof.revoke();
         if reply.vote_granted
             && let Some(observer) = &self.0.observer

@@ -1,6 +1,6 @@
-//! Caches a leadership proof, so that default reads can skip the message to openraft.
+//! What reads must know at once of Raft's messages, and a cached lease, which spares them a message to openraft.
 //!
-//! A proof is reused for 10 ms, and only if the lease has at least 10 ms left.
+//! A lease's proof is reused for 10 ms, and only if the lease has at least 10 ms left.
 //!
 //! During a lease another server can be elected only if this one transfers leadership or votes for it. Both revoke the
 //! proof before any other server learns of them.
@@ -17,6 +17,7 @@ pub(super) struct RecentProof {
     until: AtomicU64,
     index: AtomicU64,
     announced: AtomicU64,
+    voted_term: AtomicU64,
     revocations: Mutex<u64>,
 }
 
@@ -42,6 +43,16 @@ impl RecentProof {
     /// The highest commit index that this server has sent to another.
     pub(super) fn announced(&self) -> Index {
         self.announced.load(Ordering::Acquire)
+    }
+
+    /// Records a vote before another server learns of it. openraft's metrics may show it only after the election.
+    pub(super) fn note_vote(&self, term: u64) {
+        self.voted_term.fetch_max(term, Ordering::SeqCst);
+    }
+
+    /// The newest term in which this process has voted, for itself or for another.
+    pub(super) fn voted_term(&self) -> u64 {
+        self.voted_term.load(Ordering::SeqCst)
     }
 
     pub(super) fn ticket(&self) -> ProofTicket {

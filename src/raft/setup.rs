@@ -14,6 +14,7 @@ use super::network::{
 use super::observe::Observer;
 use super::proposal_batches::ProposalBatcher;
 use super::read::Rounds;
+use super::read_index::QuorumProver;
 use super::recent_proof::RecentProof;
 use super::replica::{LogPosition, Replica, ReplicaStanding, load_history};
 use super::snapshot::{SnapshotRecovery, SnapshotStore};
@@ -161,11 +162,21 @@ impl<R: Runtime> Raft<R> {
         replica.follow(&core);
         if_planted!("leader-restore" => leader_restore::resume(&core, restored).await);
 
+        let prover = QuorumProver {
+            id: setup.id,
+            core: core.clone(),
+            probe: LeadershipProbe::new(shared),
+            leadership: leadership.clone(),
+            published: published.clone(),
+            recent_proof: recent_proof.clone(),
+            contacts: contacts.clone(),
+            heartbeat_interval: setup.tuning.heartbeat(),
+        };
         let transport = bulk.clone();
         let raft = Raft(Arc::new(RaftInner {
             chunk_acknowledged: Box::new(move |id, addr| transport.chunk_acknowledged(id, addr)),
             batcher: ProposalBatcher::start(core.clone()),
-            probe: LeadershipProbe::new(shared),
+            prover: Arc::new(prover),
             core,
             id: setup.id,
             compaction: ArcSwap::from_pointee(setup.tuning.clone()),
@@ -175,8 +186,8 @@ impl<R: Runtime> Raft<R> {
             published,
             proposals: Arc::new(Semaphore::new(PROPOSALS)),
             proposal_pauses: AtomicU64::new(0),
-            default_reads: Arc::default(),
-            consistent_reads: Arc::new(Rounds::overlapping()),
+            lease_rounds: Arc::default(),
+            quorum_rounds: Arc::new(Rounds::overlapping()),
             recent_proof,
             under_way: setup.space.under_way(),
             stays_short: AtomicBool::new(false),
@@ -189,6 +200,7 @@ impl<R: Runtime> Raft<R> {
             cut_off: watch::channel(true).0,
             lagging: watch::channel(true).0,
             freshness: Default::default(),
+            failed_servers: Default::default(),
             leader_seen: AtomicU64::new(0),
             has_quorum_until: AtomicU64::new(0),
             closing: AtomicBool::new(false),

@@ -6,11 +6,11 @@ use super::meters::RaftMeters;
 use super::observe::{AppliedEntry, Observer};
 use super::snapshot::{SnapshotFile, SnapshotStore, final_name};
 use super::types::{LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
-use super::view::{PublishedViews, View};
+use super::view::{AppliedTerm, PublishedViews, View};
 use futures_util::{Stream, TryStreamExt};
 use muster_model::memory::{MemoryCharge, MemoryOwner};
 use muster_model::simulation::{is_at_bound, reached, takes_rare_turn};
-use muster_model::{Index, Timestamp, Touched};
+use muster_model::{Index, Timestamp, Touched, VoterSets};
 use muster_runtime::panics::applying;
 use muster_runtime::{Disk, Runtime, is_no_room, sleep};
 use muster_state::Command;
@@ -162,8 +162,12 @@ impl<R: Runtime> StateMachine<R> {
             self.last.as_ref().is_none_or(|last| last.index() < index),
             "entry {index} applied out of turn"
         );
-        self.last = Some(entry.log_id);
         let term = entry.log_id.committed_leader_id().term;
+        let before = self.last.replace(entry.log_id);
+        if before.is_none_or(|it| it.committed_leader_id().term != term) {
+            self.publish_term(term, index);
+        }
+
         match entry.payload {
             Payload::<R>::Blank => {
                 self.back_up(term, index, None);
@@ -200,10 +204,24 @@ impl<R: Runtime> StateMachine<R> {
                     membership.get_joint_config().len() > 1,
                 );
                 self.membership = StoredMembership::<R>::new(Some(entry.log_id), membership);
+                self.publish_term(term, index);
                 self.back_up(term, index, None);
                 self.observed(term, index, None, Reply::Done)
             }
         }
+    }
+
+    /// It precedes the reply to a change of the voters, and so the next change.
+    fn publish_term(&self, number: u64, index: Index) {
+        let membership = self.membership.membership();
+        let addresses = membership.nodes().map(|(id, server)| (*id, server.addr));
+
+        self.published.term.store(Some(Arc::new(AppliedTerm {
+            number,
+            index,
+            voters: VoterSets::new(membership.get_joint_config().clone()),
+            addresses: addresses.collect(),
+        })));
     }
 
     fn observed(&self, term: u64, index: Index, command: Option<&Stamped>, reply: Reply) -> Reply {

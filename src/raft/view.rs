@@ -2,12 +2,14 @@
 
 use super::active_format::ActiveFormat;
 use super::feed::TouchedNumbers;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use muster_model::simulation::is_planted;
-use muster_model::{Index, Topic, Touched};
+use muster_model::{Index, NodeId, Topic, Touched, VoterSets};
 use muster_runtime::watch;
 use muster_state::State;
 use muster_watch::{TooManyWatchers, WaiterId, Watches};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
@@ -32,9 +34,21 @@ pub struct TooManyWaiters {
     pub limit: usize,
 }
 
+/// The newest term of which an entry is applied, and the committed voters.
+#[derive(Debug)]
+pub(super) struct AppliedTerm {
+    pub number: u64,
+    /// The entry that began the term or last changed the voters. The view may not include it yet.
+    pub index: Index,
+    pub voters: VoterSets,
+    pub addresses: BTreeMap<NodeId, SocketAddr>,
+}
+
 /// The current view, and the waiters for the next.
 pub(super) struct PublishedViews {
     view: ArcSwap<View>,
+    /// `None` until this process has applied such an entry.
+    pub(super) term: ArcSwapOption<AppliedTerm>,
     waiting: Mutex<Watches<oneshot::Sender<Arc<View>>>>,
     /// The [`super::TopicFeed`]s, which their owners limit. Held while a view is published.
     followers: Mutex<Watches<(Arc<TouchedNumbers>, u64)>>,
@@ -52,6 +66,7 @@ impl PublishedViews {
         PublishedViews {
             format,
             view: ArcSwap::from_pointee(view),
+            term: ArcSwapOption::empty(),
             waiting: Mutex::new(Watches::new(limit)),
             followers: Mutex::new(Watches::new(usize::MAX)),
             applied,

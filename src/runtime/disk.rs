@@ -51,10 +51,13 @@ pub trait FileSyncer<F>: Send {
     fn sync(&mut self, file: &F) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Writes each of `writes` at its offset, in order, and then syncs. The calling task may block meanwhile.
+    ///
+    /// After a successful sync it writes the `note` at the start of that other file, and ignores a failure.
     fn write_and_sync(
         &mut self,
         file: &F,
         writes: Vec<(u64, Bytes)>,
+        note: Option<(&F, Bytes)>,
     ) -> impl Future<Output = io::Result<()>> + Send
     where
         F: DiskFile,
@@ -63,7 +66,12 @@ pub trait FileSyncer<F>: Send {
             for (offset, bytes) in writes {
                 file.write_at(offset, &bytes)?;
             }
-            self.sync(file).await
+            self.sync(file).await?;
+
+            if let Some((other, bytes)) = note {
+                _ = other.write_at(0, &bytes);
+            }
+            Ok(())
         }
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! The new state goes through the Raft log in pieces, so that every server gets it and the log is not stalled. Each
 //! piece is loaded into a staging state, and the last command swaps that in. Indexes stay monotonic: restored rows keep
-//! theirs, and if those are higher than this cluster's, its indexes jump past them.
+//! theirs, and this cluster's indexes jump past them. They also jump past those that the archive's cluster may have
+//! reached since, which only the clock can bound.
 
+mod health;
 mod locks;
 
 use super::journal::JournalEvent;
@@ -11,7 +13,8 @@ use super::snapshot::Loader;
 use super::{AppliedAt, Reply, State, identity};
 use bytes::Bytes;
 use muster_model::codec::optional_fields;
-use muster_model::{FormatLevel, Index, Timestamp, Touched, octets};
+use muster_model::simulation::is_planted;
+use muster_model::{FormatLevel, Index, Timestamp, Touched, if_planted, octets};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -19,6 +22,11 @@ use std::time::Duration;
 pub const STAGING_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Highest index accepted in a restored row, to leave room for future ones.
 const HIGHEST: Index = u64::MAX / 4;
+
+/// No cluster keeps up one write in this time. At this pace the clock reaches [`MAX_CLOCK_INDEX`] in 2084.
+const NANOS_PER_INDEX: u64 = 40_000;
+/// It leaves room below 10^14, beyond which Lua's JSON loses digits.
+const MAX_CLOCK_INDEX: Index = 90_000_000_000_000;
 
 const SUPERSEDED: &str = "another restore began meanwhile, or this one was given up";
 
@@ -69,7 +77,7 @@ pub(super) struct Lineage {
 
 optional_fields! {
     struct LineageFields {
-        /// Whether that restore replaced a state that may have had locks: see [`locks`].
+        /// Whether that restore has renewed the fencing tokens: see [`locks`].
         1 => is_in_place: bool,
         /// Whether the cluster began at format level 5 or later. A restore does not change that.
         2 => has_default_budget: bool,
@@ -215,6 +223,11 @@ impl State {
         }
     }
 
+    fn has_clocked_restores(&self) -> bool {
+        if_planted!("restore-repeats-tokens" => return false);
+        self.format >= FormatLevel::CLOCKED_RESTORES
+    }
+
     pub(super) fn take_staged(&mut self, restore: u128) -> Result<State, String> {
         self.restoring
             .take_if(|on| on.restore == restore)
@@ -274,13 +287,21 @@ impl State {
                 "its last change has index {last}, which leaves no room for more"
             ));
         }
-        let at = self.index_of(log).max(last + 1);
+
+        let is_clocked = self.has_clocked_restores() && kind != ReplacementKind::Verbatim;
+        let by_clock = (now.as_unix_nanos() / NANOS_PER_INDEX).min(MAX_CLOCK_INDEX);
+        let lowest = if is_clocked { by_clock } else { 0 };
+        let at = self.index_of(log).max(last + 1).max(lowest);
+
+        let knows_nodes =
+            kind == ReplacementKind::InPlace || health::is_own_past(self, &state, log);
+        let renews_tokens = is_clocked || kind == ReplacementKind::InPlace;
         state.set_lineage(Lineage {
             ahead: at - log,
             restored_at: at,
             last: restore,
             optional: LineageFields {
-                is_in_place: kind == ReplacementKind::InPlace,
+                is_in_place: renews_tokens,
                 has_default_budget: self.has_default_budget(),
             },
         });
@@ -290,12 +311,14 @@ impl State {
             at: now,
             format: self.format,
         };
-        match kind {
-            ReplacementKind::Verbatim => {}
-            ReplacementKind::NewCluster => {
-                locks::adopt_rebuilt_nodes(self, &mut state, at, touched)
-            }
-            ReplacementKind::InPlace => locks::carry_over(self, &mut state, applied, touched),
+        if kind == ReplacementKind::NewCluster {
+            locks::adopt_rebuilt_nodes(self, &mut state, at, touched);
+        }
+        if renews_tokens {
+            locks::carry_over(self, &mut state, applied, touched);
+        }
+        if is_clocked && knows_nodes && !is_planted("restore-revives-nodes") {
+            health::carry_over(self, &mut state, applied, touched);
         }
         state.kv.history.begin_at(at);
 

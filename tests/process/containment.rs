@@ -56,7 +56,7 @@ fn an_entry_that_is_larger_than_a_frame_reaches_every_server() {
         agent.flags.push(LARGE_LIMIT.to_owned())
     });
     let follower = &cluster.servers[(cluster.leader() + 1) % 3];
-    follower.await_level(7);
+    follower.await_level(8);
     let first_term = raft_stat(follower, "term");
 
     follower.must("", "PUT /v1/txn", &large_transaction());

@@ -596,9 +596,9 @@ fn what_ends_a_lock_is_in_its_exit_code() {
         (
             code(&[], "exit 0"),
             code(&[], "exit 3"),
-            code(&["-child-exit-code"], "exit 3")
+            code(&["-child-exit-code=false"], "exit 3")
         ),
-        (Some(0), Some(0), Some(2))
+        (Some(0), Some(2), Some(0))
     );
     let mut plain = muster();
     plain.args([

@@ -17,10 +17,16 @@ fn salvage(site: &Site, arguments: &str) -> Result<Value, String> {
         .output()
         .expect("the binary runs");
 
-    if !output.status.success() {
+    if output.stdout.is_empty() {
+        assert_eq!(output.status.code(), Some(1));
         return Err(text(&output.stderr));
     }
-    Ok(serde_json::from_slice(&output.stdout).expect("JSON"))
+
+    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let is_as_asked = report["Complete"] == true || arguments.contains("-stop-before");
+    let code = if is_as_asked { 0 } else { 2 };
+    assert_eq!(output.status.code(), Some(code), "{report}");
+    Ok(report)
 }
 
 /// Everything below `directory`, in order, with the time of its last change.

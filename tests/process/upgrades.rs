@@ -75,7 +75,7 @@ fn an_upgraded_cluster_keeps_its_formats_until_it_is_finalized() {
         "operator upgrade status",
         &[
             "Finalized:         false",
-            "4 of 7",
+            "4 of 8",
             "0.3.0",
             "Finalizes In:      23h59m",
         ],
@@ -91,7 +91,7 @@ fn an_upgraded_cluster_keeps_its_formats_until_it_is_finalized() {
 
     server.says(
         "operator upgrade finalize",
-        &["Finalized:         true", "7 of 7", "exit 0"],
+        &["Finalized:         true", "8 of 8", "exit 0"],
     );
     server.says(
         "operator upgrade finalize",
@@ -116,7 +116,7 @@ fn an_upgraded_cluster_keeps_its_formats_until_it_is_finalized() {
 
     server.kill();
     server.start();
-    server.await_level(7);
+    server.await_level(8);
     server.await_located("before", "");
     server.await_located("after", "");
 }
@@ -159,7 +159,7 @@ fn the_delay_continues_after_a_crash_and_follows_a_reload() {
 
     set_delay("1s");
     server.says("reload", &["exit 0"]);
-    server.await_level(7);
+    server.await_level(8);
     eventually(
         "the count is removed",
         LONG,
@@ -183,7 +183,7 @@ fn a_cluster_of_the_first_release_is_not_taken_for_a_new_one() {
 fn an_archive_of_level_5_waits_for_the_upgrade_to_be_finalized() {
     let site = Site::new("newer-archive");
     let new = site.agent(1, &SERVER).started();
-    new.await_level(7);
+    new.await_level(8);
     new.register_located("web");
     new.await_located("web", "");
 
@@ -214,7 +214,7 @@ fn an_archive_of_level_5_waits_for_the_upgrade_to_be_finalized() {
 fn the_catalog_refuses_reserved_metadata_keys_by_name() {
     let site = Site::new("reserved-keys");
     let server = site.agent(1, &SERVER).started();
-    server.await_level(7);
+    server.await_level(8);
 
     let meta = json!({"consul-field-owner": "ops"});
     let writes = [

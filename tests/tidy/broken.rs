@@ -221,6 +221,26 @@ fn the_ambient_world_is_caught_in_every_layer() {
 }
 
 #[test]
+fn a_switch_that_ignores_its_value_is_caught() {
+    let rule = |source: &Source| super::switches::breaches(source, &["recurse"]);
+    for (call, expected) in [
+        (r#"params.has("recurse")"#, "call `switch`"),
+        (r#"call.params.has("new")"#, "call `switch`"),
+        (r#"params.given("recurse").is_some()"#, "is a switch"),
+        (r#"params.switch("new")"#, "missing"),
+    ] {
+        assert_caught(
+            rule,
+            "src/api/kv.rs",
+            &format!("fn f() {{ {call}; }}"),
+            expected,
+        );
+    }
+    let text = r#"fn f() { params.switch("recurse"); params.has("index"); row.has("word"); }"#;
+    assert_clean(rule, "src/api/kv.rs", text);
+}
+
+#[test]
 fn waiting_and_locking_below_the_runtime_is_caught() {
     for (text, expected) in [
         ("async fn f() {}", "async fn"),

@@ -14,6 +14,7 @@ mod paths;
 mod sizes;
 mod skips;
 mod source;
+mod switches;
 mod tiers;
 mod unique;
 
@@ -70,6 +71,14 @@ fn layers_bans_names_and_sizes_hold() {
     let mut simulator = source::below("sim");
     let others = ["tests", "benches", "fuzz"].map(source::below);
     let mut found: Vec<Breach> = product.iter().flat_map(bans::breaches).collect();
+
+    let parser = source::text(switches::PARSER);
+    let listed = switches::listed(&parser);
+    found.extend(
+        product
+            .iter()
+            .flat_map(|it| switches::breaches(it, &listed)),
+    );
 
     for source in product.iter().chain(&simulator) {
         found.extend(layers::breaches(source));

@@ -102,6 +102,8 @@ export class Cluster {
   // Three servers and the client agent that the browser talks to.
   async form() {
     const flags = ["-server", "-bootstrap-expect=3", '-hcl=autopilot { cleanup_dead_servers = false server_stabilization_time = "1s" }'];
+    // A save reads its key first. Under a lease it then begins although the quorum has just been lost.
+    flags.push("-hcl=performance { read_lease = true }");
     this.servers = await Promise.all(["s1", "s2", "s3"].map((name) => this.join(name, ...flags)));
     const dashboard = 'ui_config { dashboard_url_templates { service = "https://dashboards.test/{{Datacenter}}/{{Service.Name}}" } }';
     this.client = await this.join("app-1", "-node-meta=rack:r7", `-hcl=${dashboard}`);

@@ -23,7 +23,7 @@ pub enum Clock {
 /// How fresh a read had to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
-    /// Linearizable under the leader's lease.
+    /// Linearizable, perhaps under the leader's lease.
     Default,
     /// Linearizable by a round trip to a quorum.
     Consistent,

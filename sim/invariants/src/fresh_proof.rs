@@ -1,4 +1,4 @@
-//! K8: a consistent read rests on a round trip to a quorum that began after the read arrived.
+//! K8: a linearizable read without a lease rests on a round trip to a quorum that began after the read arrived.
 //!
 //! A read that shares an earlier round trip is stale only if an election and a write fit into it, which faults almost
 //! never bring about. On long links its latency gives it away.
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const ID: &str = "K8-fresh-proof";
 
-/// The first consistent read that was faster than its round trips.
+/// The first such read that was faster than its round trips.
 pub fn violation(plan: &Plan, record: &Record, operations: &[Operation]) -> Option<Violation> {
     // A sole voter asks nobody, and the old cluster of a migration has no long link.
     if plan.has_fault(Fault::removes_voter) || plan.has(Feature::Migration) {
@@ -36,13 +36,23 @@ pub fn violation(plan: &Plan, record: &Record, operations: &[Operation]) -> Opti
         } else {
             to_nearest_server(plan, agent)
         };
-        let least = to_leader + to_quorum;
-        if least.is_zero()
-            || operation.action
-                != (Action::Get {
-                    mode: Mode::Consistent,
-                })
-        {
+        // A follower's request to its leader is its own confirmation.
+        let least = if plan.all_servers().contains(&agent) {
+            to_leader.max(to_quorum)
+        } else {
+            to_leader + to_quorum
+        };
+
+        let needs_proof = match operation.action {
+            Action::Get {
+                mode: Mode::Consistent,
+            } => true,
+            Action::Get {
+                mode: Mode::Default,
+            } => !plan.has(Feature::ReadLease),
+            _ => false,
+        };
+        if least.is_zero() || !needs_proof {
             return None;
         }
 
@@ -51,7 +61,7 @@ pub fn violation(plan: &Plan, record: &Record, operations: &[Operation]) -> Opti
         (took < least).then(|| Violation {
             id: ID,
             message: format!(
-                "a consistent read at {agent} took {took:?}, and its round trips take {least:?}"
+                "a linearizable read at {agent} took {took:?}, and its round trips take {least:?}"
             ),
             at,
         })

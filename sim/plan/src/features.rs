@@ -2,7 +2,6 @@
 
 use super::outsiders::{ABANDONED_SERVER, is_remote};
 use super::{FaultKind, Job, Op, Plan, ScenarioOverrides, ScheduledFault, Workload};
-use muster_model::simulation::NEXT_LEVEL;
 use serde_json::json;
 use sim_record::fault::RottingFile;
 use sim_record::syntax::words;
@@ -60,6 +59,10 @@ pub enum Feature {
     LastCopies,
     /// Agents publish a second address, of the other family.
     DualStack,
+    /// Servers have `performance.read_lease`.
+    ReadLease,
+    /// The boot clock of a suspended host stops too, as in a virtual machine that is paused.
+    HiddenPauses,
 }
 
 words!(Feature, "a feature";
@@ -68,6 +71,7 @@ words!(Feature, "a feature";
     "bootstrap-secret" => BootstrapSecret, "patient-clients" => PatientClients,
     "full-state" => FullState, "idle-log" => IdleLog, "lease-reads" => LeaseReads,
     "preemption" => Preemption, "icmp" => Icmp, "last-copies" => LastCopies, "dual-stack" => DualStack,
+    "read-lease" => ReadLease, "hidden-pauses" => HiddenPauses,
 );
 
 impl Feature {
@@ -114,12 +118,6 @@ impl Plan {
     /// Whether the agents get their certificates from the built-in CA.
     pub fn has_built_in_ca(&self) -> bool {
         Feature::OF_BUILT_IN_CA.iter().any(|it| self.has(*it))
-    }
-
-    /// Whether the new release reads a format level that the previous one does not. One planted bug has no effect
-    /// otherwise.
-    pub fn has_next_level(&self) -> bool {
-        self.rare.contains(&NEXT_LEVEL) || self.planted == Some("finalize-without-the-failed")
     }
 
     /// Whether the leader finalizes an upgrade within the run, without an operator.
@@ -185,10 +183,6 @@ impl Plan {
             self.older = self.agents();
             self.older
                 .retain(|host| rng.chance(share) || upgrades && *host == certain);
-
-            if Prng::new(self.seed, NEXT_LEVEL, 0).chance(500_000) {
-                self.rare.push(NEXT_LEVEL);
-            }
         }
         if upgrades && rng.chance(300_000) {
             let upgrade = json!({"finalize_delay": "5s"});
@@ -231,6 +225,13 @@ impl Plan {
     /// Draws the features of the world, which no workload depends on. Call it when the faults are known.
     pub fn generate_world(&mut self) {
         self.resources = HostResources::generate(self.seed);
+
+        // A lease assumes that clocks notice a pause.
+        if Prng::new(self.seed, "read-lease", 0).chance(300_000) {
+            self.features.push(Feature::ReadLease);
+        } else if self.has_fault(|it| matches!(it, Fault::Suspend(_))) {
+            self.features.push(Feature::HiddenPauses);
+        }
 
         let spoils_files = self.has_fault(|it| matches!(it, Fault::Rot(..) | Fault::BadSector(..)));
         // The operator who restores a last copy must find all servers and their files in place.
@@ -294,6 +295,8 @@ impl Plan {
             | Feature::Preemption
             | Feature::Icmp
             | Feature::LastCopies
+            | Feature::ReadLease
+            | Feature::HiddenPauses
             | Feature::IdleLog => true,
         });
 

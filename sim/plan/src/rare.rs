@@ -1,6 +1,5 @@
 //! Rare code paths of the product, and the buggify points that force them, like FoundationDB's BUGGIFY.
 
-use muster_model::simulation::NEXT_LEVEL;
 use sim_record::Prng;
 use std::ops::Range;
 
@@ -57,10 +56,6 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
     (
         "long-answer",
         "a response is encoded outside its connection's task",
-    ),
-    (
-        "next-level",
-        "this release reads one more format level than the previous, so an upgrade waits to be finalized",
     ),
     (
         "paged-list",
@@ -193,6 +188,14 @@ pub const PLACES: &[(&str, &str)] = &[
         "an agent replaces its gossip keys by those of a server",
     ),
     (
+        "hedged-proof",
+        "a leader asks further voters to confirm a read, because the nearest are slow",
+    ),
+    (
+        "confirming-follower",
+        "a follower's request for a read index stands for its confirmation",
+    ),
+    (
         "overlapping-proofs",
         "a round of linearizable reads begins before the last has ended",
     ),
@@ -298,7 +301,7 @@ const OF_LAN_PLANS: [&str; 2] = ["frame-window", "write-drain"];
 pub fn generate(seed: u64) -> Vec<&'static str> {
     let names = BUGGIFY_POINTS.iter().map(|(name, _)| *name);
     names
-        .filter(|name| ![LATE_APPLY, NEXT_LEVEL].contains(name) && !OF_LAN_PLANS.contains(name))
+        .filter(|name| **name != *LATE_APPLY && !OF_LAN_PLANS.contains(name))
         .filter(|name| Prng::new(seed, name, 0).chance(250_000))
         .collect()
 }

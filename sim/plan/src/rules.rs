@@ -67,6 +67,7 @@ pub(super) fn features(
 ) -> Result<Vec<Feature>, String> {
     let is_supported = |feature: &Feature| match (feature, profile) {
         _ if Feature::BASIC.contains(feature) => true,
+        (Feature::ReadLease | Feature::HiddenPauses, _) => true,
         (Feature::Migration, Some(profile)) => profile.runbooks.contains(&FaultKind::Migration),
         (Feature::Preemption | Feature::Icmp | Feature::LastCopies, Some(_)) => true,
         (Feature::FullState, Some(profile)) if profile.jobs.contains(&"client") => true,
@@ -82,6 +83,10 @@ pub(super) fn features(
             feature.word(),
             plan.scenario
         ));
+    }
+
+    if features.contains(&Feature::ReadLease) && features.contains(&Feature::HiddenPauses) {
+        return Err("read-lease and hidden-pauses exclude each other: a lease needs a clock that notices a pause".to_owned());
     }
 
     let of_ca = Feature::OF_BUILT_IN_CA.iter();

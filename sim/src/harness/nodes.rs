@@ -263,10 +263,15 @@ impl Nodes {
     /// Resumes a suspended host. Its sleeps continue with the time that they had left.
     pub fn wake(&self, host: HostId) {
         if self.condition(host) == Condition::Suspended {
+            let is_hidden = super::run::current_plan().has(sim_plan::Feature::HiddenPauses);
             world::with(|w| {
                 w.record(host, Entry::plain("fault.wake", 0, 0));
                 let now = w.now();
-                w.host(host).clock.wake(now);
+                let clock = &mut w.host(host).clock;
+                match is_hidden {
+                    true => clock.wake_unaware(now),
+                    false => clock.wake(now),
+                }
                 w.wake_sleepers(host);
             });
             Handle::current().resume(self.id(host));

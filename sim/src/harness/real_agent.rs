@@ -197,6 +197,9 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         .into_iter()
         .flatten()
         .for_each(|(key, value)| text[key] = value);
+    if current_plan().has(sim_plan::Feature::ReadLease) {
+        text["performance"]["read_lease"] = json!(true);
+    }
     identities::configure(&current_plan(), host, &mut text);
 
     let config = load(host, &text)?;

@@ -7,7 +7,7 @@
 //! - U3: a node that died without a leader is delisted soon after the election.
 //! - U4: the large reads of an agent on a slow link delay nobody else's.
 //! - U5: an agent whose disk hangs for a minute stays a member, and answers DNS.
-//! - U8: while the disks of all servers hang for a minute, only writes wait.
+//! - U8: while the disks of any of the servers hang for a minute, only writes wait. Another server may be dead.
 
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::run::current_plan;
@@ -82,7 +82,7 @@ pub(super) async fn stalled_storage() -> Findings {
 
     findings(
         "U8-stalled-storage",
-        hang_all_servers(&cluster, &mut rng).await,
+        hang_servers(&cluster, seed, &mut rng).await,
     )
 }
 
@@ -363,8 +363,30 @@ async fn hang_disks(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), 
     eventually(Duration::from_secs(10), async || write(hung[1]).await).await
 }
 
-async fn hang_all_servers(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
+/// Eight consecutive seeds hang each subset of the disks, and the leader's beside a dead follower.
+async fn hang_servers(
+    cluster: &Cluster<RealAgent>,
+    seed: u64,
+    rng: &mut Prng,
+) -> Result<(), String> {
     register_instance(CLIENT).await?;
+
+    let leader = cluster.leader().ok_or("there is no leader")?;
+    let mut running = SERVERS.to_vec();
+    running.sort_by_key(|host| *host != leader);
+
+    let subset = seed % 8;
+    let mut hung = Vec::from_iter(
+        (0..3)
+            .filter(|at| subset >> at & 1 == 1)
+            .map(|at| running[at]),
+    );
+    if hung.is_empty() {
+        hung.push(leader);
+        cluster.nodes.crash(running.remove(2), Crash::Power);
+        KernelWait::after(Duration::from_secs(15)).await;
+    }
+
     let session = insist(
         CLIENT,
         Method::PUT,
@@ -377,13 +399,20 @@ async fn hang_all_servers(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Resul
         session["ID"].as_str().unwrap_or_default()
     );
 
-    note("the disks of all servers hang".to_owned());
+    note(format!("{leader} leads, and the disks of {hung:?} hang"));
     let set_hung = |is_hung| {
-        for host in SERVERS {
+        for &host in &hung {
             world::with(|w| w.host(host).disk_state.hardware.is_hung = is_hung);
         }
     };
     set_hung(true);
+
+    // Only then is there an election, after which the former leader needs a detour.
+    if subset == 1 {
+        eventually(Duration::from_secs(5), async || write(CLIENT).await).await?;
+        KernelWait::after(Duration::from_secs(4)).await;
+        expect_prompt(CLIENT, Method::PUT, &renew).await?;
+    }
 
     // Enough to fill a segment of the log.
     let value = json!("x".repeat(rng.within(1..100_000) as usize));
@@ -393,7 +422,7 @@ async fn hang_all_servers(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Resul
         drop(cluster.nodes.spawn(NOISY, writing));
         KernelWait::after(Duration::from_secs(1)).await;
 
-        let agent = *rng.pick(&[CLIENT, SERVERS[0], SERVERS[1], SERVERS[2]]);
+        let agent = *rng.pick(&[&running[..], &[CLIENT]].concat());
         expect_dns_answer(agent, rng).await?;
         expect_prompt(agent, Method::GET, "kv/ready").await?;
         expect_prompt(agent, Method::GET, "kv/ready?consistent").await?;

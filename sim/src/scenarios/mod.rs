@@ -10,6 +10,7 @@ pub mod diagnosis;
 pub mod disks;
 pub mod etcd;
 pub mod everything;
+mod evidence;
 pub mod federation;
 mod founding;
 pub mod gossip_scale;
@@ -25,6 +26,7 @@ mod mix;
 pub mod networks;
 pub mod outage;
 pub mod proxy;
+mod rebuilt_founder;
 pub mod services;
 mod sole_voter;
 pub mod tokens;
@@ -52,7 +54,6 @@ use crate::harness::fault::watch_coverage_points;
 use crate::harness::run::{ViewOptions, set_plan, simulate_with};
 use crate::harness::{Findings, Report};
 use crate::scenarios::federation::{WanFault, federation};
-use muster_model::simulation::NEXT_LEVEL;
 use muster_model::simulation::switches;
 use sim_plan::planted::Planted;
 use sim_plan::{FaultKind, FaultProfile, Feature, Job, Logs, Plan, ScenarioOverrides};
@@ -209,9 +210,17 @@ pub const ALL: &[Scenario] = &[
     with_script("hung-disk", |_| Box::pin(isolation::hung_disk()))
         .about("every file operation of two agents hangs for a minute: gossip and DNS must go on"),
     with_script("stalled-storage", |_| Box::pin(isolation::stalled_storage()))
-        .about("every file operation of all servers hangs for a minute: only writes may wait"),
+        .about("every file operation of some or all servers hangs for a minute: only writes may wait"),
     with_script("sole-voter", |_| Box::pin(sole_voter::sole_voter()))
         .about("a server restarts while the removal of its leader makes it the only voter: the leader's reads must stay linearizable"),
+    with_script("rebuilt-founder", |_| Box::pin(rebuilt_founder::rebuilt_founder()))
+        .about("the server with bootstrap_expect = 1 loses its disk out of the others' reach: it must form no second cluster"),
+    with_script("return-in-stall", |_| Box::pin(evidence::return_in_stall()))
+        .about("a node is paused and returns while the disks of all servers hang: it must keep its session"),
+    with_script("paused-leader", |_| Box::pin(evidence::paused_leader()))
+        .about("the only server is paused while a node lives by its heartbeats: that node must keep its session"),
+    with_script("death-in-outage", |_| Box::pin(evidence::death_in_outage()))
+        .about("a node dies without a leader: its instance must be left out, unless it is the last of its service"),
     with_script("federation", |_| Box::pin(federation(None)))
         .about("three datacenters: links are cut or flap, one freezes or moves, leaders die during ACL replication"),
     with_script("proxy", |_| Box::pin(crate::scenarios::proxy::proxy()))
@@ -410,6 +419,12 @@ impl Scenario {
         if is_basic && plan.programs.iter().all(|it| it.job != Job::Client) {
             plan.features.clear();
         }
+        if let Some(feature) = planted.feature {
+            // These two exclude each other.
+            plan.features
+                .retain(|it| ![Feature::ReadLease, Feature::HiddenPauses].contains(it));
+            plan.features.push(feature);
+        }
         plan
     }
 
@@ -435,10 +450,6 @@ pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
     let (shared, until) = (Arc::new(plan.clone()), options.until);
     let simulated = simulate_with(plan.seed, options, move || async move {
         switches(|run| (run.planted, run.rare) = (switch, shared.rare.iter().copied().collect()));
-        switches(|run| {
-            run.rare
-                .extend(shared.has_next_level().then_some(NEXT_LEVEL))
-        });
         switches(|run| run.audits = shared.seed.is_multiple_of(2));
         switches(|run| run.queries = Some(Default::default()));
         prepare_world(&shared);

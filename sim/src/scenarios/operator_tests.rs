@@ -133,7 +133,6 @@ fn a_recovery_by_peers_keeps_an_acknowledged_write() {
 fn servers_go_back_to_the_previous_release_only_until_the_upgrade_is_finalized() {
     let journal = journal_of(
         "older n2
-         rare next-level
          storm 40s
          fault 3s for 8s runbook upgrade
          fault 12s for 8s runbook rollback
@@ -147,29 +146,9 @@ fn servers_go_back_to_the_previous_release_only_until_the_upgrade_is_finalized()
 }
 
 #[test]
-fn without_a_new_level_servers_go_back_also_after_the_upgrade_is_finalized() {
-    let journal = journal_of(
-        "older n1,n2,n3
-         storm 45s
-         fault 3s for 20s runbook finalize
-         fault 24s for 20s runbook rollback",
-    );
-
-    let finalized = journal.find("has finished finalize").expect(&journal);
-    assert_eq!(
-        journal[finalized..]
-            .matches("gets the previous release")
-            .count(),
-        3
-    );
-    assert!(journal.contains("has finished rollback"), "{journal}");
-}
-
-#[test]
 fn the_operator_tries_to_finalize_before_the_last_server_is_upgraded() {
     let journal = journal_of(
         "older n2
-         rare next-level
          storm 20s
          fault 5s for 14s runbook finalize",
     );

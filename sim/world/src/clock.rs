@@ -76,6 +76,13 @@ impl NodeClock {
         self.wall_step += wall.wrapping_sub(self.wall(now)) as i64;
     }
 
+    /// Resumes after a suspension that the boot clock has not counted.
+    pub fn wake_unaware(&mut self, now: u64) {
+        let slept = self.slept;
+        self.wake(now);
+        self.slept = slept;
+    }
+
     /// Virtual time at which the monotonic clock first shows `reading`; never before `now`.
     pub fn world_time_of(&self, reading: u64, now: u64) -> u64 {
         let wait = u128::from(reading.saturating_sub(self.reading));

@@ -84,7 +84,9 @@ impl<R: Runtime> Bootstrap<R> {
         loop {
             match raft.is_bootstrapped().await {
                 Ok(false) => {}
-                Ok(true) if expect == 1 && obstacle.is_some() => return self.report_skipped(),
+                Ok(true) if self.router.config().is_bootstrap_ordered && obstacle.is_some() => {
+                    return self.report_skipped();
+                }
                 Ok(true) => return,
                 // Raft logs an unexpected stop itself.
                 Err(BootstrapError::Stopped(_)) => return,
@@ -174,7 +176,7 @@ impl<R: Runtime> Bootstrap<R> {
 
     /// Reports that this server was set up to bootstrap by itself, but has joined a cluster.
     fn report_skipped(&self) {
-        let detail = "with bootstrap_expect = 1 and no data, it would have formed a second cluster if the others had been unreachable";
+        let detail = "with bootstrap = true and no data, it would have formed a second cluster if the others had been unreachable";
         self.router
             .rpc_pool()
             .guard()

@@ -11,7 +11,7 @@ use crate::support::log_stream::AuditSink;
 use hyper::StatusCode;
 use hyper::header::{HOST, HeaderName, USER_AGENT};
 use hyper::http::request::Parts;
-use muster_api::params::Params;
+use muster_api::params::{Params, SwitchValue};
 use muster_config::AuditScope;
 use muster_model::{AclId, ErrorKind, Requester, Timestamp};
 use muster_node::audit::ChangeNotes;
@@ -86,7 +86,7 @@ impl AuditClass {
             ) => AuditClass::Heartbeat,
 
             (Endpoint::Acl(AclRoute::Login | AclRoute::Logout), _) => AuditClass::Change,
-            (Endpoint::Kv, Verb::Delete) if params.has("recurse") => AuditClass::Notable,
+            (Endpoint::Kv, Verb::Delete) if params.switch("recurse") => AuditClass::Notable,
             (
                 Endpoint::Acl(_)
                 | Endpoint::Identity(_)
@@ -276,7 +276,7 @@ impl<'a, R: Runtime> RequestTrail<'a, R> {
         };
         let listed = LISTED_PARAMS
             .into_iter()
-            .filter(|name| record.params.has(name));
+            .filter(|name| is_listed(record.params, name));
         let value = |name| bounded(record.params.value(name).unwrap_or_default());
         let query_params = listed.map(|name| (name, redacted(value(name), record.secret)));
 
@@ -387,6 +387,14 @@ impl<R: Runtime> Drop for RequestTrail<'_, R> {
     }
 }
 
+/// A switch that is off is left out, except `enable`, whose false ends a maintenance.
+fn is_listed(params: &Params<'_>, name: &str) -> bool {
+    match name {
+        "enable" => params.switch_value(name) != SwitchValue::Absent,
+        _ => params.has(name),
+    }
+}
+
 /// Logs any request at level `debug`.
 pub(super) fn log_request(head: &Parts, client: IpAddr, status: StatusCode, latency: Duration) {
     if !tracing::enabled!(tracing::Level::DEBUG) {
@@ -395,7 +403,9 @@ pub(super) fn log_request(head: &Parts, client: IpAddr, status: StatusCode, late
 
     let params = head.uri.query().map(Params::parse).unwrap_or_default();
     let path = shown_path(head.uri.path().as_bytes(), token(&params, &head.headers));
-    let listed = LISTED_PARAMS.into_iter().filter(|name| params.has(name));
+    let listed = LISTED_PARAMS
+        .into_iter()
+        .filter(|name| is_listed(&params, name));
     tracing::debug!(
         method = %head.method,
         ?path,

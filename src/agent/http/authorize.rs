@@ -80,7 +80,7 @@ pub(super) async fn authorize<B: Backend>(
 fn is_checked_elsewhere<B: Backend>(call: &RequestContext<'_, B>) -> bool {
     let is_passed_on = match call.route {
         // Any server lists its peers without a token.
-        "/v1/operator/raft/configuration" => !call.params.has("stale"),
+        "/v1/operator/raft/configuration" => !call.params.switch("stale"),
         // A restore first fills this agent's disk.
         "/v1/snapshot" => call.verb == Verb::Get,
         route => [

@@ -251,7 +251,7 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
         return with_allow(reply::text(StatusCode::METHOD_NOT_ALLOWED, text), route);
     };
     let params = head.uri.query().map(Params::parse).unwrap_or_default();
-    let layout = if params.has("pretty") {
+    let layout = if params.switch("pretty") {
         Layout::Pretty
     } else {
         shared.settings.layout
@@ -372,7 +372,7 @@ fn check_stream<B>(call: &RequestContext<'_, B>, route: &EndpointRoute) -> Resul
             | Endpoint::Health(HealthRoute::Service)
             | Endpoint::Catalog(Catalog::Services)
     );
-    if has_stream && call.verb == Verb::Get || !call.params.has("stream") {
+    if has_stream && call.verb == Verb::Get || !call.params.switch("stream") {
         return Ok(());
     }
     let rule = "?stream is for GET of /v1/kv/, /v1/health/service/ and /v1/catalog/services; elsewhere wait with ?index=";

@@ -60,7 +60,7 @@ fn is_vital(endpoint: Endpoint, head: &Parts) -> bool {
         | Endpoint::Explain => true,
         Endpoint::Kv if head.method == Method::PUT => {
             let params = Params::parse(head.uri.query().unwrap_or_default());
-            params.value("release").is_some() || params.has("ttl-refresh")
+            params.value("release").is_some() || params.switch("ttl-refresh")
         }
         _ => false,
     }

@@ -225,7 +225,7 @@ impl AgentRequest {
                     | Operation::BudgetSource,
                 ..
             } => FormatLevel::UPGRADES,
-            AgentRequest::ReadIndex(_) => FormatLevel::FOLLOWER_READS,
+            AgentRequest::ReadIndex(request) => request.needs(),
             AgentRequest::SubscribeSharing(_) | AgentRequest::ReadOrConfirm { .. } => {
                 FormatLevel::SHARED_VIEWS
             }

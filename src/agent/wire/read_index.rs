@@ -1,7 +1,7 @@
 //! A follower's request for a read index.
 
 use muster_config::{AclSettings, DefaultPolicy};
-use muster_model::{NodeId, Timestamp};
+use muster_model::{FormatLevel, NodeId, Timestamp};
 use muster_raft::Consistency;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -15,6 +15,15 @@ pub struct ReadIndexRequest {
     pub leader: NodeId,
     pub consistency: Consistency,
     pub enforcement: AclEnforcement,
+}
+
+impl ReadIndexRequest {
+    pub(super) fn needs(&self) -> FormatLevel {
+        match self.consistency {
+            Consistency::Default | Consistency::Consistent => FormatLevel::FOLLOWER_READS,
+            Consistency::ConfirmedBy { .. } => FormatLevel::CONFIRMING_FOLLOWERS,
+        }
+    }
 }
 
 /// What a server authorizes reads by, apart from the replicated state.

@@ -45,7 +45,7 @@ pub(super) async fn execute<T: AgentTransport>(
         why = job.keep_session() => Err(ExecFailure::Message(format!("Failed to renew session: {why}"))),
     };
     let mut report = ended
-        .and_then(|()| results.summary())
+        .and_then(|()| results.summary(plan.program))
         .unwrap_or_else(ExecFailure::report);
     if let (Err(why), 0 | 2) = (job.remove().await, report.code) {
         report.err.push_str(&format!(

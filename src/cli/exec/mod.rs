@@ -11,6 +11,7 @@ mod tests;
 use super::args::{Args, FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::QueryParams;
+use super::program::ProgramName;
 use super::report::{CommandResult, Report};
 use super::supervise::interruption;
 use base64::Engine;
@@ -68,6 +69,7 @@ struct ExecPlan {
     wait: Duration,
     replication: Duration,
     verbose: bool,
+    program: ProgramName,
 }
 
 impl ExecPlan {
@@ -97,6 +99,7 @@ impl ExecPlan {
             wait,
             replication,
             verbose: args.is_on("verbose"),
+            program: call.env.program(),
         })
     }
 }

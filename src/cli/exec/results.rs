@@ -1,6 +1,7 @@
 //! Parses and prints the results that agents write under a job's prefix.
 
 use super::ExecFailure;
+use crate::program::ProgramName;
 use crate::report::Report;
 use muster_model::visible;
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,8 +132,8 @@ impl<'a> JobResults<'a> {
             .try_for_each(|line| self.print(format_args!("    {node}: {line}")))
     }
 
-    /// The last line, and the exit code: 2 if a command failed or did not end.
-    pub(super) fn summary(&mut self) -> Result<Report, ExecFailure> {
+    /// The last line, and the exit code: 2 if a command failed, did not end, or ran nowhere.
+    pub(super) fn summary(&mut self, program: ProgramName) -> Result<Report, ExecFailure> {
         let running = std::mem::take(&mut self.running);
         let mut err = String::new();
         for (node, begun) in &running {
@@ -146,7 +147,10 @@ impl<'a> JobResults<'a> {
         if acknowledged == 0 {
             err.push_str("No agent took the job. Agents need disable_remote_exec = false, and with ACLs key:write on -prefix\n");
         }
-        let code = if self.failed > 0 || !running.is_empty() {
+
+        // Consul exits with 0 then.
+        let ran_nowhere = acknowledged == 0 && program != ProgramName::Consul;
+        let code = if self.failed > 0 || !running.is_empty() || ran_nowhere {
             2
         } else {
             0

@@ -166,7 +166,7 @@ fn in_another_datacenter_the_session_is_a_servers() {
     let cluster = Cluster::writing(1, &[]);
     assert_eq!(
         cluster.printed("-datacenter=dc2 uptime"),
-        (0, "0 / 0 node(s) completed / acknowledged\n".to_owned())
+        (2, "0 / 0 node(s) completed / acknowledged\n".to_owned())
     );
     let changes = cluster.changes.borrow();
     assert_eq!(

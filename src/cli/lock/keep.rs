@@ -22,7 +22,7 @@ use rustix::process::Signal;
 use std::io;
 use std::time::Duration;
 
-/// Exit code for a failed command, with `-child-exit-code`.
+/// The exit code for a failed command, unless `-child-exit-code` is off.
 const COMMAND_FAILED: u8 = 2;
 
 /// Runs the command while the lock is held, and releases the lock once all its processes have exited.

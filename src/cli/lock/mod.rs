@@ -14,6 +14,7 @@ pub(super) use abandoned::LockHandoff;
 
 use super::args::{Args, FlagSpec, switch, value};
 use super::call::Invocation;
+use super::program::ProgramName;
 use super::remote::HttpAgent;
 use super::report::{CommandResult, Report};
 use super::supervise::{GuardedCommand, Notices, our_stdin};
@@ -28,7 +29,8 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     switch(
         "child-exit-code",
         "Exit with status 2 if COMMAND ran and failed.",
-    ),
+    )
+    .or("true, but false under the name consul"),
     value("format", "pretty|json", "Output format of -who.").or("pretty"),
     value(
         "lock-delay",
@@ -127,7 +129,6 @@ impl LockPlan {
         let name = args
             .value("name")
             .map_or_else(|| format!("Lock for '{line}' at '{prefix}'"), str::to_owned);
-        let lock_delay = args.duration("lock-delay")?.unwrap_or(DEFAULT_DURATION);
         let in_shell = args.value("shell") != Some("false");
         Ok(LockPlan {
             agent: call.client()?.remote(args),
@@ -138,11 +139,7 @@ impl LockPlan {
             timeout: timeout(args)?,
             terms: HoldTerms {
                 ttl: args.duration("ttl")?.unwrap_or(DEFAULT_DURATION),
-                lock_delay: if limit == 1 {
-                    lock_delay
-                } else {
-                    Duration::ZERO
-                },
+                lock_delay: args.duration("lock-delay")?.unwrap_or(DEFAULT_DURATION),
                 monitor_retry: args
                     .number("monitor-retry")
                     .map_err(|e| format!("Number for 'monitor-retry' must be >= 0: {e}"))?
@@ -158,7 +155,10 @@ impl LockPlan {
             } else {
                 command.to_vec()
             },
-            child_exit_code: args.is_on("child-exit-code"),
+            child_exit_code: match args.value("child-exit-code") {
+                Some(_) => args.is_on("child-exit-code"),
+                None => call.env.program() != ProgramName::Consul,
+            },
             verbose: args.is_on("verbose"),
         })
     }

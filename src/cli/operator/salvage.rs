@@ -15,6 +15,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+/// The exit code when the file was written, and may lack writes.
+const INCOMPLETE: u8 = 2;
+
 pub(super) const FLAGS: &[FlagSpec] = &[
     value(
         "data-dir",
@@ -63,10 +66,24 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 
     let summary = make_archive(&directories, gaps, stop_before, file)
         .map_err(|error| format!("Error salvaging: {error}"))?;
-    Ok(match format {
+    let mut report = match format {
         OutputFormat::Json => Report::json(&summary),
         OutputFormat::Pretty => Report::line(pretty(&summary)),
-    })
+    };
+
+    if lacks_wanted_entries(&summary.account) {
+        report.code = INCOMPLETE;
+    }
+    Ok(report)
+}
+
+/// Whether entries may be missing, other than those that `-stop-before` leaves out.
+fn lacks_wanted_entries(account: &SalvageAccount) -> bool {
+    let mut lacking = account.missing.iter().chain(&account.left_out);
+    match account.stopped_before {
+        Some(stop) => lacking.any(|range| range.first < stop),
+        None => lacking.next().is_some() || !account.has_majority,
+    }
 }
 
 fn make_archive<'a>(

@@ -37,7 +37,10 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
                 report
                     .err
                     .push_str(&format!("Error deregistering service {id:?}: {error}\n"));
-                return Ok(Report { code: 1, ..report });
+
+                // On a failing disk each one takes effect, although it gets an error.
+                report.code = 1;
+                continue;
             }
         }
         report

@@ -105,13 +105,17 @@ impl<T: AgentTransport> LockClaim<T> {
         if released.is_ok() {
             let _ = self.roster.leave().await;
         }
-        let destroy = format!("/v1/session/destroy/{}", path(&self.roster.session));
-        let _ = self
-            .roster
-            .agent
-            .ask("PUT", &destroy, QueryParams::default(), Vec::new())
-            .await;
+        let _ = self.destroy_session().await;
         released
+    }
+
+    pub(super) async fn destroy_session(&self) -> Result<(), RemoteError> {
+        let target = format!("/v1/session/destroy/{}", path(&self.roster.session));
+        let agent = &self.roster.agent;
+        agent
+            .ask("PUT", &target, QueryParams::default(), Vec::new())
+            .await?;
+        Ok(())
     }
 }
 

@@ -56,6 +56,14 @@ impl<T: AgentTransport> LockContender<T> {
         is_ours
     }
 
+    /// Ends the session without a release, as a failed node does.
+    pub async fn lose_session(self) -> Result<(), String> {
+        self.claim
+            .destroy_session()
+            .await
+            .map_err(|e| e.to_string())
+    }
+
     /// Releases the lock as a guard does after its holder was killed, using only what a guard knows.
     pub async fn abandon(self) -> Result<(), String> {
         let roster = self.claim.roster;

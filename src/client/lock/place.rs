@@ -80,7 +80,7 @@ pub enum AcquireResult {
     Ours(HeldPlace),
     /// All slots are taken. Holds the index to block on.
     Full(u64),
-    /// Free, but in lock-delay because its last holder was lost.
+    /// In the lock-delay of a holder that was lost.
     Delayed,
 }
 

@@ -1,11 +1,15 @@
 //! A lock with several holders: a record that lists them, updated by check-and-set, and a key per contender that lives
 //! as long as its session. Uses the same layout as Consul's clients, so that theirs and ours exclude each other.
+//!
+//! A lost holder's command may still be running. So it keeps its slot until its contender key can be acquired, which
+//! the servers refuse during its lock-delay.
 
 use super::place::{AcquireResult, HeldPlace, KeyRow, LockObservation, conflict, rows, wait_query};
 use super::{mutex, roster};
 use crate::HttpResponse;
 use crate::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
 use crate::target::{QueryParams, path};
+use muster_model::if_planted;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -25,14 +29,30 @@ struct SemaphoreRecord {
     holders: BTreeMap<String, bool>,
 }
 
-/// The record without holders whose sessions have ended, and its modify index (0 if it does not exist).
+/// The record, and its modify index (0 if it does not exist).
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct SemaphoreState {
     document: SemaphoreRecord,
     modified: u64,
+    /// The holders in the record that have no contender key any more.
+    lost: BTreeSet<String>,
+    /// The sessions that have one.
+    contenders: BTreeSet<String>,
 }
 
 impl SemaphoreState {
+    fn empty(limit: u64, modified: u64, contenders: BTreeSet<String>) -> SemaphoreState {
+        SemaphoreState {
+            document: SemaphoreRecord {
+                limit,
+                holders: BTreeMap::new(),
+            },
+            modified,
+            lost: BTreeSet::new(),
+            contenders,
+        }
+    }
+
     /// Derives the state from the keys below the prefix.
     fn of(rows: &[KeyRow], key: &str, limit: u64) -> Result<SemaphoreState, RemoteError> {
         let alive: BTreeSet<&str> = rows
@@ -40,24 +60,13 @@ impl SemaphoreState {
             .filter(|row| row.key != key && row.flags != roster::FLAGS)
             .filter_map(|row| row.session.as_deref())
             .collect();
+        let contenders = alive.iter().map(|it| (*it).to_owned()).collect();
         let Some(row) = rows.iter().find(|row| row.key == key) else {
-            return Ok(SemaphoreState {
-                document: SemaphoreRecord {
-                    limit,
-                    holders: BTreeMap::new(),
-                },
-                modified: 0,
-            });
+            return Ok(SemaphoreState::empty(limit, 0, contenders));
         };
         // A released mutex may leave its key behind. It is unheld, so it may become a semaphore.
         if row.flags == mutex::FLAGS && row.session.is_none() {
-            return Ok(SemaphoreState {
-                document: SemaphoreRecord {
-                    limit,
-                    holders: BTreeMap::new(),
-                },
-                modified: row.modify_index,
-            });
+            return Ok(SemaphoreState::empty(limit, row.modify_index, contenders));
         }
         if row.flags != FLAGS {
             return Err(conflict(key, "a semaphore"));
@@ -73,10 +82,24 @@ impl SemaphoreState {
                 "-n={limit} does not fit {key}, which others hold with -n={theirs}: all must agree"
             )));
         }
+
+        // Another contender that holds a lost holder's key has acquired it after the lock-delay.
+        let prefix = key.strip_suffix(".lock").unwrap_or(key);
+        let taken_over: BTreeSet<&str> = rows
+            .iter()
+            .filter(|row| row.session.is_some())
+            .filter_map(|row| row.key.strip_prefix(prefix))
+            .filter(|name| !alive.contains(name))
+            .collect();
         document
             .holders
-            .retain(|session, holds| *holds && alive.contains(session.as_str()));
+            .retain(|session, holds| *holds && !taken_over.contains(session.as_str()));
+
+        let listed = document.holders.keys();
+        let lost = listed.filter(|session| !alive.contains(session.as_str()));
         Ok(SemaphoreState {
+            lost: lost.cloned().collect(),
+            contenders,
             document,
             modified: row.modify_index,
         })
@@ -87,7 +110,13 @@ impl SemaphoreState {
     }
 
     fn holds(&self, session: &str) -> bool {
-        self.document.holders.contains_key(session)
+        self.document.holders.contains_key(session) && !self.lost.contains(session)
+    }
+
+    /// Frees the slot of `session`, and returns whether it had one.
+    fn remove(&mut self, session: &str) -> bool {
+        self.lost.remove(session);
+        self.document.holders.remove(session).is_some()
     }
 }
 
@@ -95,14 +124,9 @@ impl SemaphoreState {
 pub fn holders(rows: &[KeyRow], lock: &KeyRow) -> Result<(u64, BTreeSet<String>), RemoteError> {
     let SemaphoreRecord { limit, .. } =
         serde_json::from_slice(&lock.bytes()?).map_err(|_| conflict(&lock.key, "a semaphore"))?;
-    Ok((
-        limit,
-        SemaphoreState::of(rows, &lock.key, limit)?
-            .document
-            .holders
-            .into_keys()
-            .collect(),
-    ))
+    let state = SemaphoreState::of(rows, &lock.key, limit)?;
+    let live = state.document.holders.keys().filter(|it| state.holds(it));
+    Ok((limit, live.cloned().collect()))
 }
 
 /// The semaphore as one session sees it.
@@ -130,9 +154,20 @@ impl<T: AgentTransport> Semaphore<T> {
             if state.holds(&self.session) {
                 return Ok(AcquireResult::Ours(held));
             }
-            if state.is_full() {
+
+            // A slot of a session that has ended would have no lock-delay behind it.
+            if !state.contenders.contains(&self.session) {
+                return Err(RemoteError::SessionGone);
+            }
+
+            self.drop_lost(&mut state).await?;
+            if state.is_full() && state.lost.is_empty() {
                 return Ok(AcquireResult::Full(seen));
             }
+            if state.is_full() {
+                return Ok(AcquireResult::Delayed);
+            }
+
             state.document.holders.insert(self.session.clone(), true);
             if self.replace(&state).await? {
                 return Ok(AcquireResult::Ours(held));
@@ -158,9 +193,12 @@ impl<T: AgentTransport> Semaphore<T> {
     pub(super) async fn release(&self) -> Result<(), RemoteError> {
         for _ in 0..TRIES {
             let (mut state, _) = self.state(None, Duration::ZERO).await?;
-            if state.document.holders.remove(&self.session).is_none() {
+            if !state.remove(&self.session) {
                 return Ok(());
             }
+            // It fails if our own session has ended. The next contender then drops them.
+            _ = self.drop_lost(&mut state).await;
+
             let done = if state.document.holders.is_empty() {
                 let query = QueryParams::default().with("cas", state.modified);
                 took_effect(
@@ -179,6 +217,35 @@ impl<T: AgentTransport> Semaphore<T> {
         Err(RemoteError::Passing(format!(
             "others changed the semaphore {TRIES} times meanwhile"
         )))
+    }
+
+    /// Removes the lost holders whose lock-delay has ended from `state`.
+    async fn drop_lost(&self, state: &mut SemaphoreState) -> Result<(), RemoteError> {
+        for session in state.lost.clone() {
+            if self.is_delay_over(&session).await? {
+                state.remove(&session);
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_delay_over(&self, lost_session: &str) -> Result<bool, RemoteError> {
+        if_planted!("slot-without-lock-delay" => return Ok(true));
+
+        let key = self.path(lost_session);
+        let query = QueryParams::default()
+            .with("acquire", &self.session)
+            .with("flags", FLAGS);
+        if !took_effect(&self.agent.ask("PUT", &key, query, Vec::new()).await?) {
+            return Ok(false);
+        }
+
+        // If this fails, the key is deleted with our session.
+        let deleting = self
+            .agent
+            .ask("DELETE", &key, QueryParams::default(), Vec::new());
+        _ = deleting.await;
+        Ok(true)
     }
 
     /// Creates our contender key. A holder without one does not count.
@@ -267,7 +334,7 @@ mod tests {
     const HELD: &str = r#"{"Limit":2,"Holders":{"a":true,"b":true}}"#;
 
     #[test]
-    fn holders_whose_sessions_are_over_do_not_count() {
+    fn a_lost_holder_keeps_its_slot_until_its_key_has_been_acquired() {
         let rows = |b| {
             vec![
                 row("p/.lock", None, HELD),
@@ -278,7 +345,9 @@ mod tests {
         };
         let full = SemaphoreState::of(&rows(Some("b")), "p/.lock", 2).unwrap();
         assert!(full.is_full() && full.holds("b") && !full.holds("c"));
-        let free = SemaphoreState::of(&rows(None), "p/.lock", 2).unwrap();
+        let delayed = SemaphoreState::of(&rows(None), "p/.lock", 2).unwrap();
+        assert!(delayed.is_full() && delayed.lost.contains("b") && !delayed.holds("b"));
+        let free = SemaphoreState::of(&rows(Some("c")), "p/.lock", 2).unwrap();
         assert!(!free.is_full() && free.holds("a") && !free.holds("b"));
         assert_eq!(free.modified, 9);
     }

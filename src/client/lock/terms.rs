@@ -17,8 +17,7 @@ pub const RETRY: Duration = Duration::from_secs(1);
 pub struct HoldTerms {
     /// The TTL of the session that holds the lock.
     pub ttl: Duration,
-    /// How long the lock stays unavailable after the session is invalidated. Zero for a semaphore, whose slots are
-    /// freed immediately.
+    /// How long the lock stays unavailable after the session is invalidated.
     pub lock_delay: Duration,
     /// Consecutive failures to tolerate when checking that the lock is still held.
     pub monitor_retry: u64,

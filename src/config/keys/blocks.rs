@@ -792,6 +792,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "values from 6 to 10 [lengthen the election timeout](#defaults-worth-knowing)",
     ),
     used(
+        "performance.read_lease",
+        Bool,
+        "false",
+        "spares default reads and renewals a round trip, and [relies on clocks](../concepts/guarantees.md#reads)",
+    ),
+    used(
         "performance.rpc_hold_timeout",
         Span,
         "7s",

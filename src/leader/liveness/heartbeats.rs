@@ -38,10 +38,18 @@ pub(super) struct NodeHeartbeats {
 }
 
 impl NodeHeartbeats {
+    /// Keeps a `pause` of this server, which has ended `now`, from counting as any node's silence.
+    pub(super) fn excuse(&mut self, pause: Duration, now: Instant) {
+        for at in self.heard.0.values_mut().chain(self.kept.values_mut()) {
+            *at = now.min(*at + pause);
+        }
+    }
+
     /// Adds the `new` heartbeats, and forgets the expired ones. Returns whether the kept members have changed.
     pub(super) fn weigh(&mut self, now: Instant, new: &HeardNodes, members: &MemberList) -> bool {
         for (node, at) in &new.0 {
-            self.heard.note(*node, *at);
+            let known = self.heard.0.get(node).copied();
+            self.heard.note(*node, known.unwrap_or(*at).max(*at));
         }
 
         self.heard.0.retain(|node, at| {

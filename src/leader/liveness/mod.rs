@@ -4,16 +4,21 @@
 //! - Heartbeats over RPC. A node whose heartbeats arrive is alive, whatever gossip says.
 //! - The other servers, the *witnesses*. A failure that all have seen needs no time to settle. And a leader that has
 //!   failed in their pools cannot trust its own probes, so it hands over to one whose gossip works.
+//!
+//! A proposal that times out may commit at any later time. So a command that takes a node out waits for a *probe* of the
+//! log, and is dropped if the node is back by then. And after any proposal in doubt, a pass follows the next probe.
 
 mod heartbeats;
+mod node_loss;
 
 pub use heartbeats::HeardNodes;
 
 use crate::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
 use heartbeats::{MIN_BLOCKED, NodeHeartbeats};
 use muster_gossip::{MemberEvent, MemberList};
-use muster_model::{Deadline, Index, Instant, Machine, NodeId, NodeName, VoterSets};
+use muster_model::{Deadline, Index, Instant, Machine, NodeId, NodeName, VoterSets, if_planted};
 use muster_state::{Command, State};
+use node_loss::NodeLoss;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -58,9 +63,11 @@ pub enum LivenessInput {
     EventsMissed,
     /// The result of [`LivenessOutput::AskWitnesses`].
     Answered(WitnessAnswers, ClusterFacts),
+    /// The result of [`LivenessOutput::ProbeLog`]: whether the probe was committed, and the facts after that.
+    Probed(bool, ClusterFacts),
     /// The result of [`LivenessOutput::Propose`].
     Proposed {
-        /// Whether all commands were committed.
+        /// Whether all commands were committed. The others were refused, or may still commit.
         is_complete: bool,
     },
 }
@@ -77,6 +84,8 @@ pub enum LivenessOutput {
         /// The nodes in question.
         nodes: BTreeSet<NodeId>,
     },
+    /// Commit an entry without effect, and report [`LivenessInput::Probed`].
+    ProbeLog,
     /// Commit these commands, which may be none, and report [`LivenessInput::Proposed`].
     Propose(ReconcileScope, Vec<Command>),
     /// These members are kept although gossip does not reach them. The list replaces the last one.
@@ -95,7 +104,7 @@ pub enum ReconcileScope {
 }
 
 /// The result that the machine waits for. Until it comes, other inputs only make a pass due.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 enum AwaitedResult {
     Nothing,
     Facts,
@@ -103,6 +112,8 @@ enum AwaitedResult {
     Confirmation(BTreeSet<NodeId>),
     /// Whether a witness's gossip has the quorum that this server's lacks.
     Successor,
+    /// Whether the log moves. These commands wait for that, or else a pass does.
+    Probe(Option<(ReconcileScope, Vec<Command>)>),
     Commit,
 }
 
@@ -117,6 +128,8 @@ pub struct Liveness {
     weighed_at: Instant,
     restored_at: Option<Index>,
     next_pass: Instant,
+    /// Whether the log may hold a command of this machine that the state does not show yet.
+    is_in_doubt: bool,
     /// When the witnesses may next be asked about failed members.
     next_inquiry: Instant,
     /// When to look for a successor. `None` while this server's gossip has a quorum.
@@ -138,6 +151,7 @@ impl Liveness {
             weighed_at: now,
             restored_at: None,
             next_pass: now,
+            is_in_doubt: false,
             next_inquiry: now,
             next_hand_over: None,
             hand_overs: 0,
@@ -161,7 +175,12 @@ impl Liveness {
 
     /// Takes in `facts`. A pass becomes due if they may change a member's fate.
     fn weigh(&mut self, now: Instant, facts: &ClusterFacts) {
-        self.weighed_at = now;
+        // Heartbeats that were sent during this server's own pause are yet to be read.
+        let gap = now.since(std::mem::replace(&mut self.weighed_at, now));
+        let mut pause = gap.saturating_sub(2 * WEIGH_INTERVAL);
+        if_planted!("pause-as-silence" => pause = Duration::ZERO);
+        self.heartbeats.excuse(pause, now);
+
         self.reconciler.set_has_witnesses(facts.servers.len() > 1);
 
         let restored_at = facts.state.restored_at();
@@ -264,6 +283,10 @@ impl Liveness {
             self.awaited = AwaitedResult::Nothing;
             return;
         }
+        if self.is_in_doubt {
+            self.next_pass = Instant::from_nanos(u64::MAX);
+            return self.probe_log(None);
+        }
 
         let commands = self.reconciler.pass(
             now,
@@ -292,12 +315,56 @@ impl Liveness {
     }
 
     fn propose(&mut self, scope: ReconcileScope, commands: Vec<Command>) {
+        if_planted!("late-failure" => return self.commit(scope, commands));
+
+        if commands.iter().any(|it| NodeLoss::of(it).is_some()) {
+            self.probe_log(Some((scope, commands)));
+        } else {
+            self.commit(scope, commands);
+        }
+    }
+
+    fn probe_log(&mut self, waiting: Option<(ReconcileScope, Vec<Command>)>) {
+        self.awaited = AwaitedResult::Probe(waiting);
+        self.outputs.push_back(LivenessOutput::ProbeLog);
+    }
+
+    fn on_probed(
+        &mut self,
+        now: Instant,
+        waiting: Option<(ReconcileScope, Vec<Command>)>,
+        facts: &ClusterFacts,
+    ) {
+        // All that was proposed before the probe is applied or discarded.
+        let was_in_doubt = std::mem::take(&mut self.is_in_doubt);
+        if was_in_doubt || waiting.is_none() {
+            self.next_pass = self.next_pass.min(now);
+        }
+        let Some((scope, mut commands)) = waiting else {
+            return self.pass_if_due(now, facts);
+        };
+
+        let reachable = self.heartbeats.reachable();
+        let is_refuted = |command: &Command| {
+            NodeLoss::of(command)
+                .is_some_and(|loss| loss.is_refuted(self.own, &facts.members, &reachable))
+        };
+        if commands.iter().any(is_refuted) {
+            commands.retain(|command| !is_refuted(command));
+            self.next_pass = self.next_pass.min(now + RETRY_DELAY);
+        }
+        self.commit(scope, commands);
+    }
+
+    fn commit(&mut self, scope: ReconcileScope, commands: Vec<Command>) {
         self.awaited = AwaitedResult::Commit;
         self.outputs
             .push_back(LivenessOutput::Propose(scope, commands));
     }
 
     fn on_proposed(&mut self, now: Instant, is_complete: bool) {
+        self.is_in_doubt |= !is_complete;
+
         let due = if is_complete {
             self.reconciler.next_pass(now)
         } else {
@@ -343,11 +410,24 @@ impl Machine for Liveness {
             (AwaitedResult::Commit, LivenessInput::Proposed { is_complete }) => {
                 self.on_proposed(now, is_complete)
             }
+            (AwaitedResult::Probe(waiting), LivenessInput::Probed(is_committed, facts)) => {
+                self.weigh(now, &facts);
+                if is_committed {
+                    self.on_probed(now, waiting, &facts);
+                } else {
+                    // Without a pass, the suspects stay.
+                    self.next_inquiry = now + RETRY_DELAY;
+                    self.on_proposed(now, false);
+                }
+            }
 
             // The heartbeats in these facts are reported only once.
-            (_, LivenessInput::Observed(facts) | LivenessInput::Answered(_, facts)) => {
-                self.weigh(now, &facts)
-            }
+            (
+                _,
+                LivenessInput::Observed(facts)
+                | LivenessInput::Answered(_, facts)
+                | LivenessInput::Probed(_, facts),
+            ) => self.weigh(now, &facts),
             (_, LivenessInput::Events(_, facts)) => {
                 self.weigh(now, &facts);
                 self.next_pass = self.next_pass.min(now);

@@ -137,6 +137,7 @@ impl DrivenLeader {
                 LivenessOutput::AskWitnesses { .. } => {
                     LivenessInput::Answered(self.answers.clone(), self.facts())
                 }
+                LivenessOutput::ProbeLog => LivenessInput::Probed(self.commits, self.facts()),
                 LivenessOutput::Propose(_, commands) => {
                     for command in commands.into_iter().filter(|_| self.commits) {
                         let index = self.state.last_change() + 1;
@@ -359,13 +360,15 @@ fn commands_that_were_not_committed_are_retried() {
     leader.wait(RETRY_DELAY / 2);
     assert_eq!(leader.passes(), 0);
 
-    // A pass knows no accusers, so it asks the witnesses, and a second one acts on their answers.
+    // No pass follows a probe that has failed.
     leader.wait(RETRY_DELAY / 2);
-    assert_eq!((leader.passes(), leader.inquiries()), (2, 1));
+    assert_eq!((leader.passes(), leader.inquiries()), (0, 0));
     assert!(leader.is_healthy(CLIENT));
 
+    // A pass knows no accusers, so it asks the witnesses, and a second one acts on their answers.
     leader.commits = true;
     leader.wait(RETRY_DELAY);
+    assert_eq!((leader.passes(), leader.inquiries()), (2, 1));
     assert!(!leader.is_healthy(CLIENT));
 }
 
@@ -409,6 +412,75 @@ fn events_during_a_commit_are_not_lost() {
 
     leader.tell(LivenessInput::Proposed { is_complete: true });
     leader.wait(Duration::ZERO);
+    assert!(!leader.is_healthy(CLIENT));
+}
+
+#[test]
+fn a_node_that_returns_while_the_log_stands_still_is_never_failed() {
+    let mut leader = DrivenLeader::settled();
+    leader.failed.insert(id(CLIENT));
+    let member = member(CLIENT, MemberStatus::Failed);
+    let name = member.name().clone();
+    let by = [NodeName::parse("n2").unwrap()].into_iter().collect();
+    let events = [(
+        name,
+        MemberEvent {
+            kind: EventKind::Failed,
+            member,
+            by,
+        },
+    )];
+
+    let facts = leader.facts();
+    leader
+        .liveness
+        .handle(leader.now, LivenessInput::Events(events.into(), facts));
+    assert_eq!(
+        leader.liveness.poll_output(),
+        Some(LivenessOutput::ProbeLog)
+    );
+
+    leader.failed.clear();
+    let facts = leader.facts();
+    leader.tell(LivenessInput::Probed(true, facts));
+    assert_eq!(
+        leader.outputs,
+        [LivenessOutput::Propose(ReconcileScope::Events, Vec::new())]
+    );
+}
+
+#[test]
+fn a_command_that_commits_after_its_timeout_is_corrected_at_once() {
+    let mut leader = DrivenLeader::settled();
+    let healthy = leader.state.clone();
+    leader.lose(CLIENT, &["n2"]);
+
+    // The node returns and dies again, while the command that heals it waits in the log.
+    leader.commits = false;
+    leader.failed.clear();
+    leader.tell(LivenessInput::EventsMissed);
+    leader.wait(Duration::ZERO);
+    leader.failed.insert(id(CLIENT));
+    leader.witnesses_report(&[CLIENT], &[CLIENT]);
+    leader.wait(10 * RETRY_DELAY);
+
+    (leader.state, leader.commits) = (healthy, true);
+    leader.wait(2 * RETRY_DELAY);
+    assert!(!leader.is_healthy(CLIENT));
+}
+
+#[test]
+fn the_leaders_own_pause_is_no_silence() {
+    let mut leader = DrivenLeader::settled();
+    leader.witnesses_report(&[CLIENT], &[CLIENT]);
+    leader.heard.note(id(CLIENT), leader.now);
+    leader.lose(CLIENT, &["n2"]);
+
+    leader.now += 2 * KEPT_HEARTBEAT_LIFE;
+    leader.wait(Duration::ZERO);
+    assert!(leader.is_healthy(CLIENT));
+
+    leader.wait(HEARTBEAT_LIFE + RETRY_DELAY);
     assert!(!leader.is_healthy(CLIENT));
 }
 
@@ -516,6 +588,7 @@ impl Specimen for OfLiveness {
             3 => answered,
             2 => failure,
             4 => any::<bool>().prop_map(|is_complete| LivenessInput::Proposed { is_complete }),
+            3 => (any::<bool>(), any_facts()).prop_map(|(is_committed, facts)| LivenessInput::Probed(is_committed, facts)),
             1 => Just(LivenessInput::EventsMissed),
         ];
         input.prop_map(|input| vec![input]).boxed()

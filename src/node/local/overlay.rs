@@ -1,15 +1,16 @@
-//! Overlays the agent's own check results on a stale catalog result.
+//! Overlays what the agent knows on a stale catalog result: its own check results, and the deaths that gossip reports.
 
 use super::maintenance::is_maintenance;
 use super::rows::check_row;
 use super::view::{LocalCheck, LocalView};
 use crate::antientropy::CONSUL_SERVICE;
+use muster_gossip::{Member, MemberStatus};
 use muster_model::NodeName;
-use muster_model::simulation::visited;
+use muster_model::simulation::{if_planted, visited};
 use muster_query::{Answer, Instance, Query, Rows, has_tags_of};
-use muster_state::checks::Check;
+use muster_state::checks::{Check, CheckSpec, SERF_HEALTH};
 use muster_state::services::Service;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Local check results, which are fresher than the catalog during an outage.
@@ -19,6 +20,8 @@ pub struct OwnVerdicts {
     view: Arc<LocalView>,
     /// Non-passing checks by service ID; the empty ID is the node.
     failing: BTreeMap<String, Vec<Arc<LocalCheck>>>,
+    /// See [`OwnVerdicts::dead_nodes`].
+    pub dead: BTreeSet<NodeName>,
     /// Whether they replace earlier results from the same outage.
     pub is_revised: bool,
 }
@@ -41,8 +44,26 @@ impl OwnVerdicts {
             node,
             view,
             failing,
+            dead: BTreeSet::new(),
             is_revised: false,
         }
+    }
+
+    /// The `members` that have failed or left. None unless most are alive, or this agent may be the one that is cut off.
+    pub fn dead_nodes(members: &[Member]) -> BTreeSet<NodeName> {
+        if_planted!("dead-in-an-outage" => return BTreeSet::new());
+
+        let count = |status| members.iter().filter(|it| it.status == status).count();
+        if count(MemberStatus::Alive) <= count(MemberStatus::Failed) {
+            return BTreeSet::new();
+        }
+
+        let is_dead = |it: &&Member| matches!(it.status, MemberStatus::Failed | MemberStatus::Left);
+        members
+            .iter()
+            .filter(is_dead)
+            .map(|it| it.name().clone())
+            .collect()
     }
 
     /// Whether `view` has the same results, ignoring check output.
@@ -87,7 +108,54 @@ impl OwnVerdicts {
             }),
             _ => {}
         }
-        query.narrow(&wide)
+        let answer = query.narrow(&wide);
+        self.without_dead(query, wide).unwrap_or(answer)
+    }
+
+    /// The answer with the dead nodes critical. `None` if it has none, or would have no instance to use then.
+    fn without_dead(&self, query: &Query, mut wide: Answer) -> Option<Answer> {
+        if self.dead.is_empty() {
+            return None;
+        }
+
+        match &mut *wide.rows {
+            Rows::Instances(instances) => instances.change(|rows| {
+                for check in rows.iter_mut().flat_map(|it| &mut it.checks) {
+                    self.fail_if_dead(check);
+                }
+            }),
+            Rows::Checks(checks) => checks.iter_mut().for_each(|it| self.fail_if_dead(it)),
+            Rows::Executed(Ok(found)) if found.lock.is_none() => found.instances.change(|rows| {
+                rows.retain_mut(|one| {
+                    one.checks.iter_mut().for_each(|it| self.fail_if_dead(it));
+                    found.query.accepts(&one.checks)
+                })
+            }),
+            _ => return None,
+        }
+
+        let answer = query.narrow(&wide);
+        let is_usable = |it: &Instance| !it.checks.iter().any(|check| check.status().is_critical());
+        let has_instance = match &*answer.rows {
+            Rows::Instances(instances) => instances.iter().any(is_usable),
+            Rows::Executed(Ok(found)) => found.instances.iter().any(is_usable),
+            _ => true,
+        };
+        has_instance.then_some(answer)
+    }
+
+    fn fail_if_dead(&self, check: &mut Arc<Check>) {
+        let is_healthy_node = check.id() == SERF_HEALTH && !check.status().is_critical();
+        if is_healthy_node && self.dead.contains(check.node()) {
+            let (created, modified) = (check.create_index(), check.modify_index());
+            *check = Arc::new(Check::new(
+                check.node(),
+                &CheckSpec::serf_failed(),
+                None,
+                created,
+                modified,
+            ));
+        }
     }
 
     /// Applies the overlay. Returns whether the instance is still registered.

@@ -6,12 +6,12 @@
 //! store that.
 
 use super::leader::LeaderReport;
-use muster_model::{Index, NodeId};
+use muster_model::{Index, NodeId, if_planted};
 use std::time::Duration;
 
 /// The stall after which a leader hands over if the other voters are a quorum without it.
 const MAX_STALL: Duration = Duration::from_secs(1);
-/// The same if they are not. They may reach a server that this leader does not, and could then commit without it.
+/// The same if they are one only with servers that are alive, and that this leader does not reach.
 const MAX_BLOCKING_STALL: Duration = Duration::from_secs(4);
 /// When the probes for those two are appended.
 const PROBES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(3)];
@@ -59,6 +59,15 @@ impl DiskStall {
             return Some(StallAction::HandOver);
         }
 
+        // A follower that answers heartbeats and lacks the probe could not store its vote either.
+        let is_out_of_reach = |id: NodeId| {
+            let silence = followers.progress.get(&id).and_then(|it| it.last_contact);
+            silence.is_none_or(|it| it > followers.max_silence) && !report.failed.contains(&id)
+        };
+        let may_vote = |id| id != followers.leader && (has_probe(id) || is_out_of_reach(id));
+        let mut can_elect = followers.voters.has_majority(may_vote);
+        if_planted!("hopeless-hand-over" => can_elect = true);
+
         let blocks_commits = followers
             .voters
             .has_majority(|id| id == followers.leader || has_probe(id));
@@ -67,6 +76,7 @@ impl DiskStall {
             && self.probes == PROBES.len()
             && blocks_commits
             && has_others
+            && can_elect
         {
             return Some(StallAction::HandOver);
         }

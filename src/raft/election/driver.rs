@@ -150,6 +150,13 @@ impl<R: Runtime> Raft<R> {
             append.leader_commit = None;
         }
 
+        // A probe for reads asks only whom this server follows.
+        if let (Some(epoch), None, None) = (promised, last, committed)
+            && self.has_confirmed(epoch, &vote, None).await
+        {
+            return Ok(AppendReply::Success);
+        }
+
         let mut pending = pin!(self.0.core.append_entries(append));
         let Some(epoch) = promised else {
             // The sender is deposed, which openraft tells it.
@@ -199,7 +206,7 @@ impl<R: Runtime> Raft<R> {
 
         // The epoch is not enough: the target of a leadership transfer campaigns inside openraft,
         // without a turn.
-        is_confirmed && self.current_vote() == *vote
+        is_confirmed && self.current_vote() == *vote && !self.0.prover.has_left(vote.leader_id.term)
     }
 
     /// Handles a vote request.
@@ -278,9 +285,7 @@ impl<R: Runtime> Raft<R> {
 }
 
 /// Reads openraft's core state, because its metrics lag while it syncs a vote.
-pub(crate) async fn candidacy_of<R: Runtime>(
-    core: &OpenRaft<R>,
-) -> Result<Candidacy<R>, Fatal<Types<R>>> {
+async fn candidacy_of<R: Runtime>(core: &OpenRaft<R>) -> Result<Candidacy<R>, Fatal<Types<R>>> {
     let own_id = *core.node_id();
 
     inspect::<R, _>(core, move |state| {

@@ -6,7 +6,8 @@ use super::machine::ElectionAction;
 use super::undialable::{FollowerStatus, Undialable};
 use muster_model::simulation::if_planted;
 use muster_model::{Index, Instant, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A server without leader contact for this long is cut off. A LAN election is over by then.
@@ -41,6 +42,8 @@ pub(crate) struct LeaderReport {
     pub followers: FollowerReports,
     /// Whether each follower that answers reports being cut off.
     pub cut_off: BTreeMap<NodeId, bool>,
+    /// The servers that gossip knows to be down.
+    pub failed: Arc<BTreeSet<NodeId>>,
     pub hears_quorum: bool,
     /// Whether the followers may still be syncing its vote and its first entry, before which they do not answer.
     pub is_starting: bool,

@@ -23,7 +23,7 @@ mod timer;
 mod undialable;
 
 pub(super) use campaign::campaign_when_due;
-pub(super) use driver::{ElectionDriver, candidacy_of};
+pub(super) use driver::ElectionDriver;
 pub use followers::MAX_LOG_DRAIN;
 pub(super) use followers::{DrainPhase, FollowerReports, pause_after_transfer};
 pub(super) use leader::{FOLLOWER_INTERVAL, LeaderReport, StepDownCause};

@@ -29,6 +29,7 @@ pub(super) fn tuning() -> RaftTuning {
         snapshot_interval: Duration::ZERO,
         trailing_logs: 0,
         repairs_state: true,
+        has_read_lease: false,
     }
 }
 
@@ -126,6 +127,7 @@ pub(super) fn report(cut_off: &[bool]) -> LeaderReport {
             .map(NodeId::from)
             .zip(cut_off.iter().copied())
             .collect(),
+        failed: Default::default(),
         hears_quorum: !cut_off.is_empty(),
         is_starting: false,
         has_committed: true,
@@ -359,8 +361,8 @@ fn a_quarantined_leader_pauses_only_after_a_transfer_that_missed_its_successor()
 #[test]
 fn a_leader_whose_disk_hangs_hands_over_only_to_followers_that_store_a_probe() {
     // Entry 11 waits for the leader's disk. Each follower stores all entries until its own stops, after so many
-    // heartbeats.
-    let first_transfer = |stops: [u64; 2]| {
+    // heartbeats. The last may be silent, or known to have failed.
+    let first_transfer = |stops: [u64; 2], silence: u64, failed: &[u64]| {
         let mut server = Server::new();
         let (mut last, mut matched) = (11, [10, 10]);
 
@@ -371,7 +373,8 @@ fn a_leader_whose_disk_hangs_hands_over_only_to_followers_that_store_a_probe() {
                 }
             }
             let stalled = LeaderReport {
-                followers: followers(matched.map(|index| (index, 0))),
+                followers: followers([(matched[0], 0), (matched[1], silence)]),
+                failed: std::sync::Arc::new(failed.iter().copied().map(NodeId::from).collect()),
                 last: Some(last),
                 ..report(&[false])
             };
@@ -383,10 +386,15 @@ fn a_leader_whose_disk_hangs_hands_over_only_to_followers_that_store_a_probe() {
         })
     };
 
-    assert_eq!(first_transfer([u64::MAX; 2]), Some(14), "1 s at 75 ms each");
-    assert_eq!(first_transfer([u64::MAX, 0]), Some(54), "4 s");
-    for all_hang in [[0, 0], [1, 1], [3, 20]] {
-        assert_eq!(first_transfer(all_hang), None);
+    assert_eq!(
+        first_transfer([u64::MAX; 2], 0, &[]),
+        Some(14),
+        "1 s at 75 ms each"
+    );
+    assert_eq!(first_transfer([u64::MAX, 0], 9_000, &[]), Some(54), "4 s");
+    assert_eq!(first_transfer([u64::MAX, 0], 9_000, &[3]), None);
+    for too_many_hang in [[u64::MAX, 0], [0, 0], [1, 1], [3, 20]] {
+        assert_eq!(first_transfer(too_many_hang, 0, &[]), None);
     }
 }
 

@@ -353,13 +353,15 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
         let request = VoteRequest::from(request);
+        let term = request.vote.leader_id.term;
+        self.shared.recent_proof.note_vote(term);
+
         let mut reply: VoteReply<R> = self
             .call_urgently(method::VOTE, &request, config::VOTE_TIMEOUT)
             .await?;
 
         reply.vote = disowned::<R>(reply.vote, &request.vote);
 
-        let term = request.vote.leader_id.term;
         let mut shared = self
             .shared
             .shared_entries

@@ -1,4 +1,4 @@
-//! Heartbeats besides openraft's, by which a consistent read confirms that this server leads.
+//! Heartbeats besides openraft's, by which a linearizable read confirms that this server leads.
 
 use super::{Peer, PeerCalls, SharedByPeers};
 use crate::types::{Types, Vote};
@@ -63,9 +63,8 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             vote,
             prev_log_id: None,
             entries: Vec::new(),
-            leader_commit: self.committed_in(term),
+            leader_commit: None,
         };
-        self.announce_commit_index(&request);
         let body = wire::empty_append(self.id, &request);
         let sending = self.send_heartbeat(&self.shared.urgent, term, body);
 

@@ -129,6 +129,7 @@ mod tests {
             snapshot_interval: Duration::MAX,
             trailing_logs: 1,
             repairs_state: true,
+            has_read_lease: false,
         };
         let former = (1..=u64::from(servers)).map(NodeId::from).collect();
         LeaderInquiry::new(at(0), &tuning, former, &(2..=servers).map(addr).collect())

@@ -41,6 +41,7 @@ pub(super) fn tuning() -> RaftTuning {
         snapshot_interval: Duration::from_secs(3600),
         trailing_logs: 10,
         repairs_state: true,
+        has_read_lease: true,
     }
 }
 

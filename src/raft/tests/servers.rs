@@ -258,6 +258,9 @@ impl Servers {
         for (path, bytes) in image {
             fs::write(path, bytes).unwrap();
         }
+
+        // A disk that goes back in time takes the mark with it.
+        fs::remove_file(self.folders[n].path().join(crate::wal::DURABLE_MARK)).unwrap();
     }
 
     pub(super) fn flip(&self, n: usize, directory: &str, number: u64) {

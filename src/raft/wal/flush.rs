@@ -1,5 +1,6 @@
 //! Group commit: the flusher writes all that is queued, and one fsync makes it durable.
 
+use super::durable_mark::DurableMark;
 use super::format::file_name;
 use super::shared::{Segment, SharedLog, Unsynced, WritePurpose};
 use super::spare::FULL_DISK_BACKOFF;
@@ -10,21 +11,64 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// A larger buffer is freed instead of reused.
 const KEPT_BUFFER: usize = 1 << 20;
 /// The size of the buffer pool.
 const KEPT_BUFFERS: usize = 4;
 
+/// The durable mark is synced after one or two such times without a write.
+const MARK_SYNC_DELAY: Duration = Duration::from_millis(500);
+
 /// The flush loop. It runs until the log fails or closes, and syncs everything queued before the close whose segment
 /// exists.
-pub(super) async fn flush_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog<D>>) {
-    let mut syncer = shared.disk.syncer();
+pub(super) async fn flush_until_closed<R: Runtime, D: Disk>(
+    shared: Arc<SharedLog<D>>,
+    mark_file: Option<D::File>,
+) {
+    let marked = Notify::new();
+    let flushing = async {
+        let mut syncer = shared.disk.syncer();
+        loop {
+            match flush_once::<R, D>(&shared, &mut syncer, mark_file.as_ref()).await {
+                Flushed::Something => marked.notify_one(),
+                Flushed::Nothing => shared.to_flush.notified().await,
+                Flushed::End => return,
+            }
+        }
+    };
+
+    let Some(mark_file) = &mark_file else {
+        return flushing.await;
+    };
+    tokio::select! {
+        biased;
+        () = flushing => {}
+        () = sync_mark_when_idle::<R, D>(&shared, mark_file, &marked) => {}
+    }
+    _ = mark_file.sync().await;
+}
+
+/// While writes go on, their records mark all but the last batch. It never returns.
+async fn sync_mark_when_idle<R: Runtime, D: Disk>(
+    shared: &SharedLog<D>,
+    mark_file: &D::File,
+    marked: &Notify,
+) {
+    let mut synced = None;
     loop {
-        match flush_once::<R, D>(&shared, &mut syncer).await {
-            Flushed::Something => {}
-            Flushed::Nothing => shared.to_flush.notified().await,
-            Flushed::End => return,
+        let durable = shared.durable.load(Ordering::Acquire);
+        if synced == Some(durable) {
+            marked.notified().await;
+            continue;
+        }
+
+        sleep::<R>(MARK_SYNC_DELAY).await;
+        if shared.durable.load(Ordering::Acquire) == durable {
+            // After a failure the log recovers by its records alone.
+            _ = mark_file.sync().await;
+            synced = Some(durable);
         }
     }
 }
@@ -45,11 +89,14 @@ struct SegmentWrites<F> {
     segment: Arc<Segment<F>>,
     must_grow: bool,
     writes: Vec<(u64, Bytes)>,
+    /// The last record up to these.
+    sequence: u64,
 }
 
 async fn flush_once<R: Runtime, D: Disk>(
     shared: &SharedLog<D>,
     syncer: &mut impl FileSyncer<D::File>,
+    mark_file: Option<&D::File>,
 ) -> Flushed {
     {
         let state = shared.state();
@@ -77,7 +124,7 @@ async fn flush_once<R: Runtime, D: Disk>(
             batch.segments.iter_mut().for_each(|part| part.writes.clear());
         });
         let count = batch.count;
-        let Err((segment, error)) = batch.make_durable(syncer).await else {
+        let Err((segment, error)) = batch.make_durable(syncer, mark_file).await else {
             break count;
         };
         if_planted!("ignored-sync-error" => break count);
@@ -169,10 +216,13 @@ impl<F: DiskFile> SyncBatch<F> {
                     segment: write.segment.clone(),
                     must_grow,
                     writes: Vec::new(),
+                    sequence: 0,
                 });
             }
+
+            let last = batch.segments.last_mut().expect("it was just added");
+            last.sequence = write.sequence;
             if !write.bytes.is_empty() {
-                let last = batch.segments.last_mut().expect("it was just added");
                 last.writes.push((write.offset, write.bytes.clone()));
             }
             batch.count += 1;
@@ -181,7 +231,11 @@ impl<F: DiskFile> SyncBatch<F> {
     }
 
     /// Writes and syncs each segment, in order. An error comes with its segment's number.
-    async fn make_durable(self, syncer: &mut impl FileSyncer<F>) -> Result<(), (u64, io::Error)> {
+    async fn make_durable(
+        self,
+        syncer: &mut impl FileSyncer<F>,
+        mark_file: Option<&F>,
+    ) -> Result<(), (u64, io::Error)> {
         for part in self.segments {
             let failed = |error| (part.segment.seal.number, error);
             let file = part.segment.file();
@@ -189,8 +243,11 @@ impl<F: DiskFile> SyncBatch<F> {
             if part.must_grow {
                 file.allocate(part.segment.size).map_err(failed)?;
             }
+
+            let mark = DurableMark::new(part.segment.seal, part.sequence);
+            let note = mark_file.map(|file| (file, Bytes::copy_from_slice(mark.bytes())));
             syncer
-                .write_and_sync(file, part.writes)
+                .write_and_sync(file, part.writes, note)
                 .await
                 .map_err(failed)?;
         }

@@ -233,7 +233,7 @@ impl SegmentSeal {
             .is_some_and(|rest| rest.starts_with(&self.next_note()))
     }
 
-    fn checksum(&self, rest: &[u8]) -> u32 {
+    pub(super) fn checksum(&self, rest: &[u8]) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&self.secret.to_le_bytes());
         hasher.update(&self.number.to_le_bytes());

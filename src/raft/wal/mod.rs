@@ -11,6 +11,7 @@
 //! nothing and a full disk can be handled gracefully. Purging frees whole segments, and recycles the first as the next
 //! spare: its blocks are already written, which makes later fsyncs cheaper.
 
+mod durable_mark;
 mod errors;
 mod flush;
 mod format;
@@ -30,6 +31,7 @@ mod survey;
 mod tests;
 mod write;
 
+pub use durable_mark::{DURABLE_MARK, DurableMark};
 pub use errors::{OpenWalError, WalError};
 pub use format::{HEADER, RECORDS, RecordKind, claim};
 pub use live::EntryId;

@@ -1,5 +1,6 @@
 //! Opens a log: replays it, repairs the effects of a crash, and resumes at its end.
 
+use super::durable_mark::{self, DurableMark};
 use super::errors::OpenWalError;
 use super::flush::flush_until_closed;
 use super::format::{HEADER, NEXT_NOTE, RECORDS, SegmentSeal, file_name, number_of};
@@ -78,6 +79,12 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         };
         segments.insert(active.seal.number, active.clone());
         let written = recovered.next_sequence - 1;
+
+        // A full disk must not keep the server from starting.
+        let mark_file = durable_mark::open(&disk, DurableMark::new(active.seal, written)).await;
+        let mark_file = mark_file.inspect_err(|error| {
+            tracing::warn!(%error, "cannot open raft/durable: damage to the log's last batch would pass for a torn write");
+        });
         let (vote, purged) = (
             recovered.live.vote.clone().unwrap_or_default(),
             recovered.live.purged,
@@ -104,7 +111,10 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             last_kept.unwrap_or(0),
             segment_bytes,
         ));
-        drop(R::spawn(flush_until_closed::<R, D>(shared.clone())));
+        drop(R::spawn(flush_until_closed::<R, D>(
+            shared.clone(),
+            mark_file.ok(),
+        )));
         drop(R::spawn(tidy_until_closed::<R, D>(shared.clone())));
         let (sequence, committed) = (recovered.next_sequence, recovered.committed);
         let mut wal = Wal {
@@ -136,7 +146,7 @@ fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::Fil
         .rposition(|pair| pair[0] + 1 != pair[1])
         .map_or(0, |at| at + 1);
     let current = numbers.split_off(gap);
-    let mut scan = LogScan::new(options.segment_bytes);
+    let mut scan = LogScan::new(options.segment_bytes, DurableMark::read(disk));
     let mut segments = BTreeMap::new();
     for number in current {
         let name = path(&file_name(number));

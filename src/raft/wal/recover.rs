@@ -3,20 +3,20 @@
 //! Records are replayed in sequence up to the first that is missing or invalid. What follows it decides the case:
 //!
 //! - The next segment starts with the expected sequence number: the previous one was full, and replay continues there.
-//! - A later valid record marks the missing one as durable: this is *corruption*. An acknowledged write is gone, so the
-//!   log must not open until it is repaired.
+//! - A later valid record or the [durable mark](super::durable_mark) says that the missing one was durable: this is
+//!   *corruption*. An acknowledged write is gone, so the log must not open until it is repaired.
 //! - Neither: the missing record was unsynced when all surviving ones were written. This is a *torn tail*. It was never
 //!   acknowledged, and is wiped before the next write.
 //!
 //! So the recovered log is a prefix of what was written, and includes everything that was synced, also truncations. The
-//! one undetectable case is corruption of the very last synced batch with nothing written since, which looks like a
-//! torn tail.
+//! one undetectable case is corruption of the very last synced batch after a power loss that has also dropped its mark.
 //!
 //! Files can also be truncated or missing. Each records its original length, and notes that the log continues in the
 //! next one before anything there counts (`format.rs`). So a short file is corruption, and so is a missing or
 //! unreadable one after such a note. After a segment without the note, any file is an unused spare whose creation a
 //! power loss interrupted. Files from release 0.1.0 have neither note, so only their minimum length is known.
 
+use super::durable_mark::DurableMark;
 use super::format::{
     HEADER, HeaderError, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name,
 };
@@ -170,6 +170,9 @@ enum NextSegment {
 pub struct LogScan {
     /// The minimum segment length, for those that do not record their own.
     least_length: u64,
+    mark: Option<DurableMark>,
+    /// The last sequence that the mark vouches for, once its segment has been read.
+    marked: u64,
     next_segment: NextSegment,
     cut_off: Option<RangeInclusive<u64>>,
     live: LiveLog,
@@ -187,9 +190,11 @@ pub struct LogScan {
 
 impl LogScan {
     /// Starts a scan of segments that have at least `least_length` bytes.
-    pub fn new(least_length: u64) -> LogScan {
+    pub fn new(least_length: u64, mark: Option<DurableMark>) -> LogScan {
         LogScan {
             least_length,
+            mark,
+            marked: 0,
             next_segment: NextSegment::Unknown,
             cut_off: None,
             live: LiveLog::default(),
@@ -218,6 +223,10 @@ impl LogScan {
             }
             Err(damage) => return Err(damage),
         };
+        if let Some(sequence) = self.mark.and_then(|mark| mark.sequence_in(seal)) {
+            self.marked = sequence;
+        }
+
         let records = bytes.get(RECORDS as usize..).unwrap_or_default();
         let found = seal.open(records);
         match (self.first_segment, found) {
@@ -406,6 +415,10 @@ impl LogScan {
                 file: file_name(end.segment + 1),
             });
         }
+        if let Some(end) = self.end.filter(|_| self.marked >= self.next) {
+            return Err(self.damaged(end));
+        }
+
         let committed = self.committed.min(self.live.range().end);
         let unconfirmed = self.unconfirmed.front().map(|(_, start)| *start);
         let LogScan {
@@ -434,7 +447,7 @@ impl LogScan {
 /// Recovers a log from the contents of its segments, numbered from 1. It is a fuzz target, and never panics on any
 /// input.
 pub fn recover_bytes(segments: &[&[u8]]) -> Result<Recovered, LogDamage> {
-    let mut scan = LogScan::new(0);
+    let mut scan = LogScan::new(0, None);
     for (number, bytes) in (1..).zip(segments) {
         scan.segment(number, bytes)?;
     }

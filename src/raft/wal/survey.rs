@@ -5,6 +5,7 @@
 //! entries. Otherwise the gap may have held a vote, or a truncation of the entries before it, and the survey claims
 //! only what holds either way.
 
+use super::durable_mark::DurableMark;
 use super::format::{
     HEADER, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name, number_of,
 };
@@ -88,7 +89,12 @@ pub(crate) fn survey<D: Disk>(disk: &D) -> io::Result<LogSurvey> {
     }
     replay.log.last_sequence = records.last().map_or(0, |last| last.header.sequence);
 
+    let mark = DurableMark::read(disk);
+    let mut seals = segments.values().filter_map(|segment| segment.seal);
+    let marked = seals.find_map(|seal| mark?.sequence_in(seal));
     let durable = records.iter().map(|record| record.header.durable).max();
+    let durable = durable.max(marked);
+
     let mut previous: Option<&SurveyedRecord> = None;
     for record in &records {
         if let Some(before) = previous
@@ -104,7 +110,8 @@ pub(crate) fn survey<D: Disk>(disk: &D) -> io::Result<LogSurvey> {
         previous = Some(record);
     }
 
-    let is_end_in_sight = previous.is_some_and(|last| is_end_of_log(last, &segments));
+    let is_end_in_sight = previous
+        .is_some_and(|last| marked <= Some(last.header.sequence) && is_end_of_log(last, &segments));
     Ok(replay.finish(is_end_in_sight))
 }
 

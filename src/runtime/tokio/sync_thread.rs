@@ -27,6 +27,7 @@ struct SyncThread {
 struct SyncJob {
     file: Arc<File>,
     writes: Vec<(u64, Bytes)>,
+    note: Option<(Arc<File>, Bytes)>,
 }
 
 impl SyncJob {
@@ -34,7 +35,12 @@ impl SyncJob {
         for (offset, bytes) in self.writes {
             self.file.write_all_at(&bytes, offset)?;
         }
-        self.file.sync_data()
+        self.file.sync_data()?;
+
+        if let Some((other, bytes)) = self.note {
+            _ = other.write_all_at(&bytes, 0);
+        }
+        Ok(())
     }
 }
 
@@ -74,16 +80,18 @@ impl SyncThread {
 
 impl FileSyncer<Arc<File>> for ThreadSyncer {
     async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
-        self.write_and_sync(file, Vec::new()).await
+        self.write_and_sync(file, Vec::new(), None).await
     }
 
     async fn write_and_sync(
         &mut self,
         file: &Arc<File>,
         writes: Vec<(u64, Bytes)>,
+        note: Option<(&Arc<File>, Bytes)>,
     ) -> io::Result<()> {
         let file = file.clone();
-        let job = SyncJob { file, writes };
+        let note = note.map(|(other, bytes)| (other.clone(), bytes));
+        let job = SyncJob { file, writes, note };
 
         // Virtual time waits for the blocking pool, but would run ahead of this thread.
         #[cfg(any(test, feature = "testing"))]

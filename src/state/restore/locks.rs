@@ -1,6 +1,6 @@
 //! What a restore does to locks.
 //!
-//! Clients and the resources that they guard are not restored, so in a restore in place a token
+//! Clients and the resources that they guard are not restored, so a token
 //! must not go back in time with its key:
 //!
 //! - A token stays valid only if it is valid in both states.
@@ -10,7 +10,8 @@
 //! - No `LockIndex` decreases. That of a key which was deleted meanwhile is unknown, so the next
 //!   acquisition also renews the key's `CreateIndex` (`Kv::put`).
 //!
-//! A new cluster knows only the archive, and keeps its locks and tokens.
+//! A new cluster knows of no other holder, so each of the archive's gets a new token. Below level 8 it
+//! keeps the archive's tokens.
 
 use crate::kv::{Entry, LinkedTables};
 use crate::nodes;

@@ -75,7 +75,7 @@ fn a_server_with_its_volume_beside_an_accidental_cluster_is_told_to_keep_it() {
             .agent(host, &["-server", "-bootstrap-expect=1"])
             .started();
         server.until("it writes", || server.put("key", "value"));
-        server.await_level(7);
+        server.await_level(8);
         server
     };
     let (mut returned, accidental) = (form(1), form(2));

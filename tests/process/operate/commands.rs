@@ -61,8 +61,8 @@ fn the_commands_of_their_page_work() {
         .map(|typed| typed.line.replace("exec", "exec -wait=1ms"))
     {
         assert_eq!(
-            printed(&site, &line),
-            "0 / 0 node(s) completed / acknowledged\n"
+            printed(&site, &format!("{line}; echo $?")),
+            "0 / 0 node(s) completed / acknowledged\n2\n"
         );
     }
     assert_eq!(

@@ -49,9 +49,9 @@ impl Url {
         self.all(name).next()
     }
 
-    /// Whether the parameter is there.
+    /// Whether the parameter is there, and is not set to `false`.
     pub fn has(&self, name: &str) -> bool {
-        self.param(name).is_some()
+        self.param(name).is_some_and(|value| value != "false")
     }
 
     pub(super) fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {

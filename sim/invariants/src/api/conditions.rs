@@ -82,10 +82,7 @@ fn full_disks(run: &ApiRun) -> Vec<Range<Nanos>> {
 /// The time in which the cluster has served at an older format level.
 fn upgrade(run: &ApiRun) -> Option<Range<Nanos>> {
     let moments = &run.datacenters[PRIMARY].moments;
-    // At the buggify point `next-level`, an upgrade ends above the newest real one.
-    let levels = moments.iter().map(|it| it.model.format());
-    let newest = levels.fold(FormatLevel::NEWEST, Ord::max);
-    let is_older = |level| FormatLevel::FIRST < level && level < newest;
+    let is_older = |level| FormatLevel::FIRST < level && level < FormatLevel::NEWEST;
 
     let first = moments.iter().find(|it| is_older(it.model.format()))?;
     let last = moments.iter().rfind(|it| is_older(it.model.format()))?;

@@ -14,7 +14,7 @@ const ERROR: &str = "x-muster-error";
 const FILTERED: &str = "x-consul-results-filtered-by-acls";
 const KNOWN_LEADER: &str = "x-consul-knownleader";
 const LOCK_TOKEN: &str = "x-muster-lock-token";
-pub(super) const WARNING: &str = "x-muster-warning";
+const WARNING: &str = "x-muster-warning";
 
 /// The headers that an [`ApiResponse`] keeps as text.
 pub const CLAIMING_HEADERS: [&str; 8] = [
@@ -128,5 +128,10 @@ fn may_be_unstored(run: &ApiRun, call: &ApiCall, response: &ApiResponse) -> bool
         ]
         .contains(&what)
     };
-    response.claim(WARNING).is_none() || run.availability.had(&call.time, holds_up_disk)
+    let is_status = matches!(
+        call.url.segments()[..],
+        ["agent", "check", "pass" | "warn" | "fail" | "update", ..]
+    );
+    response.claim(WARNING).is_none()
+        || is_status && run.availability.had(&call.time, holds_up_disk)
 }

@@ -4,7 +4,6 @@
 //! Each service, check and status is a register of its own, with a unique value for each registration.
 
 use super::excuses::LAG;
-use super::headers::WARNING;
 use super::{ApiCall, ApiRun, BEAT, PRIMARY};
 use crate::availability::REJOINING;
 use crate::state_model::CatalogNode;
@@ -151,13 +150,7 @@ fn possible<'a>(
                 && write.call.time.start < read.time.end
         })
     };
-    let may_be_undone = |call: &ApiCall| {
-        let warning = call.response.as_ref().and_then(|it| it.claim(WARNING));
-        warning.is_some() && has_restarted(run, call, read.time.end)
-    };
-    let last = of_item().rfind(|write| {
-        write.is_certain && write.call.time.end < read.time.start && !may_be_undone(write.call)
-    });
+    let last = of_item().rfind(|write| write.is_certain && write.call.time.end < read.time.start);
     let may_be_later = |write: &&LocalWrite<'_>| {
         let is_in_flight = |last: &ApiCall| {
             write.call.response.is_none() && !has_restarted(run, write.call, last.time.start)

@@ -374,7 +374,7 @@ impl StateModel {
             }
             Command::Sequence { write, .. } => return self.sequence(index, write),
             Command::Txn(ops) => return Some(self.txn(index, ops)),
-            Command::Restore(command) => return Some(self.restore(log, command)),
+            Command::Restore(command) => return Some(self.restore(log, now, command)),
             Command::Autopilot {
                 settings,
                 condition,

@@ -1,13 +1,14 @@
 //! The model of a restore, which takes several log entries.
 
 use super::{AclModel, Expected, Row, RowVersion, StateModel, Versioned};
-use muster_model::{FormatLevel, Index, Key, SessionId};
+use muster_model::{FormatLevel, Index, Key, SessionId, Timestamp};
+use muster_state::checks::{CheckSpec, SERF_HEALTH};
 use muster_state::journal::JournalEvent;
 use muster_state::kv::Entry;
 use muster_state::queries::PreparedQuery;
 use muster_state::sessions::{Behavior, MAX_LOCK_DELAY, Session};
 use muster_state::timers::{Span, Timer};
-use muster_state::{RestoreCommand, State};
+use muster_state::{CatalogCommand, NodeUpdate, RestoreCommand, State};
 use sim_record::trace::digest;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ pub(super) struct Restores {
     ahead: Index,
     /// The index at which it completed.
     at: Index,
-    /// Whether it was a restore in place.
-    was_in_place: bool,
+    /// Whether it has renewed the fencing tokens.
+    has_renewed: bool,
     pub(super) format: FormatLevel,
     /// Whether the cluster has had a session or a restore. Otherwise it is new.
     pub(super) is_used: bool,
@@ -42,7 +43,7 @@ impl Restores {
 
     /// Whether a key with this `CreateIndex` gets a new one when it is next locked.
     pub(super) fn renews(&self, created: Index) -> bool {
-        self.was_in_place && created < self.at
+        self.has_renewed && created < self.at
     }
 
     /// The bytes that have arrived for `restore`, which is then no longer in progress.
@@ -56,13 +57,13 @@ impl Restores {
     }
 
     /// Notes that the entry at `log` has replaced the state, with changes at the index `at`.
-    pub(super) fn complete(&mut self, restore: u128, log: Index, at: Index, is_in_place: bool) {
+    pub(super) fn complete(&mut self, restore: u128, log: Index, at: Index, has_renewed: bool) {
         *self = Restores {
             under_way: None,
             last: restore,
             ahead: at - log,
             at,
-            was_in_place: is_in_place,
+            has_renewed,
             format: self.format,
             is_used: true,
         };
@@ -76,7 +77,12 @@ impl Restores {
 }
 
 impl StateModel {
-    pub(super) fn restore(&mut self, log: Index, command: &RestoreCommand) -> Expected {
+    pub(super) fn restore(
+        &mut self,
+        log: Index,
+        now: Timestamp,
+        command: &RestoreCommand,
+    ) -> Expected {
         let restores = &mut self.restores;
         match command {
             RestoreCommand::Begin { restore, bytes } => {
@@ -109,7 +115,7 @@ impl StateModel {
             },
             RestoreCommand::Commit { restore } if restores.last == *restore => Expected::Took(true),
             RestoreCommand::Commit { restore } => match restores.take_staged(*restore) {
-                Some(bytes) => self.replace(log, *restore, &bytes),
+                Some(bytes) => self.replace(log, now, *restore, &bytes),
                 None => Expected::Refused,
             },
             RestoreCommand::Forget { restore } => {
@@ -118,28 +124,66 @@ impl StateModel {
         }
     }
 
-    fn replace(&mut self, log: Index, restore: u128, bytes: &[u8]) -> Expected {
+    fn replace(&mut self, log: Index, now: Timestamp, restore: u128, bytes: &[u8]) -> Expected {
         let Ok(state) = State::decode(bytes) else {
             return Expected::Refused;
         };
-        let at = self.index_of(log).max(state.last_change() + 1);
+        let is_clocked = self.restores.format >= FormatLevel::new(8);
+        // 25,000 for each second since 1970, up to 9 × 10^13.
+        let by_clock = (now.as_unix_nanos() / 40_000).min(9 * 10_u64.pow(13));
+        let is_past = self.index_of(log) > state.last_change();
+        let lowest = (state.last_change() + 1).max(if is_clocked { by_clock } else { 0 });
+        let at = self.index_of(log).max(lowest);
+
         let old = std::mem::replace(self, StateModel::of(&state));
         self.adopts_acls = old.adopts_acls;
         self.restores.format = old.restores.format;
         let is_in_place = old.restores.is_used && old.restores.format >= FormatLevel::new(5);
-        self.restores.complete(restore, log, at, is_in_place);
+        self.restores
+            .complete(restore, log, at, is_in_place || is_clocked);
 
-        if is_in_place {
+        let has_archived_server = old.catalog.nodes.values().any(|it| {
+            let mut archived = self.catalog.nodes.values().filter_map(|it| it.node.id);
+            it.services.contains_key("consul") && archived.any(|id| Some(id) == it.node.id)
+        });
+        if !is_in_place && old.restores.format >= FormatLevel::new(5) {
+            self.adopt_rebuilt_nodes(&old, at);
+        }
+        if is_in_place || is_clocked {
             self.delay_freed_locks(&old, at);
             self.settle_lost_locks(&old, at);
-        } else if old.restores.format >= FormatLevel::new(5) {
-            self.adopt_rebuilt_nodes(&old, at);
+        }
+        if is_clocked && (is_in_place || has_archived_server && is_past) {
+            self.fail_dead_nodes(&old, at);
         }
 
         self.own = old.own.after_restore();
         self.note(at, &JournalEvent::Restored);
         self.replaced = Some((at, digest(bytes)));
         Expected::Took(true)
+    }
+
+    fn fail_dead_nodes(&mut self, old: &StateModel, at: Index) {
+        let is_healthy = |model: &StateModel, name: &String| {
+            let check = model
+                .catalog
+                .nodes
+                .get(name)
+                .and_then(|it| it.checks.get(SERF_HEALTH));
+            check.is_some_and(|it| it.status.as_str() != "critical")
+        };
+
+        for (name, archived) in self.catalog.nodes.clone() {
+            if is_healthy(self, &name) && !is_healthy(old, &name) {
+                let failure = CatalogCommand::Register {
+                    node: archived.node.clone(),
+                    update: NodeUpdate::Skip,
+                    service: None,
+                    checks: vec![CheckSpec::serf_failed()],
+                };
+                self.change_catalog(at, &failure);
+            }
+        }
     }
 
     /// The lock-delay that `key` is under, or that it gets because `other` lacks its lock.

@@ -5,7 +5,7 @@ mod table;
 pub use table::ALL;
 use table::{HARMLESS, RETIRED};
 
-use crate::{FaultKind, ScenarioOverrides};
+use crate::{FaultKind, Feature, ScenarioOverrides};
 use sim_record::Violation;
 
 /// A deliberate bug, and how it must be detected.
@@ -23,6 +23,8 @@ pub struct Planted {
     pub overrides: Option<ScenarioOverrides>,
     /// Whether its plans keep the features that they draw. Most bugs are found sooner without.
     pub needs_features: bool,
+    /// A feature that all its plans get.
+    pub feature: Option<Feature>,
     /// The invariants of which at least one must be violated.
     pub caught_by: &'static [&'static str],
     /// It must be detected within this many seeds from 0. Zero if only its plan in `sim/regressions/` triggers it.
@@ -42,6 +44,7 @@ const fn planted(
         scenario,
         overrides: None,
         needs_features: false,
+        feature: None,
         caught_by,
         seeds,
     }
@@ -66,6 +69,13 @@ impl Planted {
     const fn with_features(self) -> Planted {
         Planted {
             needs_features: true,
+            ..self
+        }
+    }
+
+    const fn under(self, feature: Feature) -> Planted {
+        Planted {
+            feature: Some(feature),
             ..self
         }
     }
@@ -109,7 +119,6 @@ impl Planted {
 mod tests {
     use super::{ALL, HARMLESS, Planted};
     use crate::rare::{BUGGIFY_POINTS, PLACES};
-    use muster_model::simulation::NEXT_LEVEL;
     use std::collections::BTreeSet;
     use std::path::Path;
 
@@ -158,7 +167,7 @@ mod tests {
                 .collect();
         assert_eq!(unlisted, BTreeSet::new());
         assert_eq!(
-            &names(&[" bound", "is_at_bound", "takes_rare_turn"]) | &[NEXT_LEVEL].into(),
+            names(&[" bound", "is_at_bound", "takes_rare_turn"]),
             BUGGIFY_POINTS.iter().map(|(name, _)| *name).collect()
         );
         assert_eq!(

@@ -1,6 +1,7 @@
 //! The planted faults. Search `src/` for a name to see where it acts; those of disks, clocks and clients act in `sim/`.
 
 use super::{Planted, planted};
+use crate::Feature::{HiddenPauses, ReadLease};
 use crate::fault_kind::FaultKind::{
     Clock, Clog, Comeback, Delay, DiskErrors, DiskFull, Freeze, InterruptedChange, LostFollowers,
     Partition, PowerLoss, ProcessCrash, Protocol, Rename, Reset, Stop, Transfer,
@@ -12,9 +13,11 @@ pub const ALL: &[Planted] = &[
     planted("unproven-reads", "chaos", &["K2-real-time-order", "K1-linearizable"], 100)
         .about("default reads skip the leadership check, so a deposed leader serves stale reads"),
     planted("unrevoked-proof", "chaos", &["K2-real-time-order", "K1-linearizable"], 0)
+        .under(ReadLease)
         .only(&[Transfer])
         .about("a leader that transferred leadership or voted for another keeps serving default reads on its old lease"),
     planted("unfenced-sole-voter", "sole-voter", &["K2-real-time-order"], 20)
+        .under(ReadLease)
         .about("a restarted server skips its vote delay if it is alone in a configuration that is not committed"),
     planted("early-follower-read", "chaos", &["K2-real-time-order", "K1-linearizable"], 100)
         .with_features()
@@ -42,14 +45,17 @@ pub const ALL: &[Planted] = &[
     .only(&[PowerLoss])
     .about("a restarted leader that lost its log's tail continues in its old term and overwrites committed indexes"),
     planted("no-vote-fence", "core", &["K2-real-time-order"], 200)
+        .under(ReadLease)
         .only(&[LostFollowers])
         .with_features()
         .about("a restarted server votes at once, while a partitioned leader still serves reads on the lease that it granted"),
     planted("own-lease", "core", &["K2-real-time-order"], 400)
+        .under(ReadLease)
         .only(&[Partition, Transfer])
         .with_features()
         .about("a leader derives its lease from its own raft_multiplier instead of what its followers granted"),
     planted("monotonic-lease", "chaos-suspend", &["K2-real-time-order", "K1-linearizable", "Q1-answer-by-the-model"], 100)
+        .under(ReadLease)
         .with_features()
         .about("leases use a clock that stops during suspend, so a resumed leader serves stale reads"),
     planted("hasty-deaths", "chaos", &["Q10-members-in-catalog"], 100)
@@ -99,9 +105,11 @@ pub const ALL: &[Planted] = &[
     planted("replaced-log", "replaced-log", &["F3-starts-again"], 200)
         .about("entries that a power loss restores below a newer snapshot count as corruption, so the server never starts again"),
     planted("wall-clock-lease", "chaos", &["K2-real-time-order"], 500)
+        .under(ReadLease)
         .only(&[Clock, Protocol])
         .about("leases use the wall clock, so a backward step extends a deposed leader's lease"),
     planted("lease-from-later-append", "core", &["K2-real-time-order"], 200)
+        .under(ReadLease)
         .only(&[LostFollowers])
         .with_features()
         .about("the reply to an append renews the lease from the send time of the newest one in flight"),
@@ -356,6 +364,35 @@ pub const ALL: &[Planted] = &[
     planted("uncharged-working-memory", "crowds", &["M1-no-panic"], 20)
         .with_features()
         .about("the ledger does not count what a server keeps to update a list"),
+    planted("switch-always-on", "everything", &["Q5-write-by-the-log"], 20)
+        .about("a switch that is set to false is on"),
+    planted("slot-without-lock-delay", "hand-over", &["L14-slot-after-lock-delay"], 10)
+        .about("a semaphore's waiter takes the slot of a lost holder at once"),
+    planted("restore-repeats-tokens", "everything", &["Q7-state-by-the-model"], 60)
+        .about("a restore continues at the snapshot file's index, and a new cluster keeps its fencing tokens"),
+    planted("lease-by-default", "chaos-suspend", &["K2-real-time-order", "K1-linearizable", "Q1-answer-by-the-model"], 100)
+        .with_features()
+        .under(HiddenPauses)
+        .about("default reads rely on the lease, so a leader whose clocks have not noticed a pause serves stale reads"),
+    planted("hopeless-hand-over", "stalled-storage", &["U8-stalled-storage"], 8)
+        .about("a leader whose disk hangs hands over although too few others can store a vote"),
+    planted("unheard-founder", "rebuilt-founder", &["R22-one-founding"], 4)
+        .about("a server with `bootstrap_expect = 1` forms a cluster although its join addresses have not answered"),
+    planted("unmarked-end", "core", &["R8-monotonic", "R9-acknowledged-is-committed", "R3-log-matching", "R4-leader-completeness"], 200)
+        .only(&[FaultKind::Rot, ProcessCrash])
+        .about("damage to the last batch of a log passes for a torn write"),
+    planted("late-failure", "return-in-stall", &["U11-health-by-evidence"], 6)
+        .about("the leader proposes a node's failure into a stalled log, where it commits after the node has returned"),
+    planted("pause-as-silence", "paused-leader", &["U11-health-by-evidence"], 12)
+        .about("the leader counts its own pause as time without a node's heartbeats"),
+    planted("dead-in-an-outage", "death-in-outage", &["U11-health-by-evidence"], 6)
+        .about("without a leader, agents serve the instances of nodes that gossip has declared dead"),
+    planted("restore-revives-nodes", "everything", &["Q7-state-by-the-model"], 200)
+        .about("a restore makes a node healthy that has died or left since the backup"),
+    planted("status-of-two-owners", "agents", &["C14-agents-by-the-model", "M1-no-panic"], 200)
+        .about("a check that is registered again starts from a status that a queued result has changed since"),
+    planted("unstored-success", "everything", &["Q15-headers-are-true"], 200)
+        .about("a maintenance or a deregistration that could not be stored gets 200"),
 ];
 
 /// Faults that older plan files may plant, but that violate no invariant.

@@ -12,7 +12,7 @@ use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
 use crate::harness::run::current_plan;
 use muster_model::Index;
-use muster_raft::wal::{HEADER, RECORDS, RecordKind, claim};
+use muster_raft::wal::{DURABLE_MARK, DurableMark, HEADER, RECORDS, RecordKind, claim};
 use sim_plan::Feature;
 use sim_record::fault::RottingFile;
 use sim_record::observation::OnDisk;
@@ -46,7 +46,7 @@ struct Place {
     path: String,
     offset: u64,
     entries: Option<RangeInclusive<Index>>,
-    /// Whether no later record marks it as durable, so that a flipped bit in a record looks like a torn write.
+    /// Whether no later record marks it as durable, so that a defect there costs the end of the log.
     is_in_tail: bool,
 }
 
@@ -133,10 +133,14 @@ pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: RottingFile, number: u32,
             if !is_down {
                 return Err(Withheld::NeededByQuorum);
             }
-            check_dispensable(w, host)?;
-            if hides_end(flaw, offset) {
-                check_witnesses(w, host)?;
+            // A power loss may have dropped the mark, and the defect then looks like a torn write.
+            if !secure_mark(w, host) {
+                check_dispensable(w, host)?;
             }
+            check_witnesses(w, host)?;
+        }
+        if path == mark_path() && w.damage.files.iter().any(|it| it.host == host) {
+            return Err(Withheld::NeededByQuorum);
         }
         if let Some(entries) = &entries
             && let Err(why) = give_up(w, host, entries.clone())
@@ -275,9 +279,21 @@ fn check_dispensable(w: &World, host: HostId) -> Result<(), Withheld> {
     Ok(())
 }
 
-/// Whether a defect at `offset` in the tail of a log shows as a lost end, and not as a torn write.
-fn hides_end(flaw: Flaw, offset: u64) -> bool {
-    flaw == Flaw::BadSector || offset < RECORDS
+fn mark_path() -> String {
+    format!("data/raft/{DURABLE_MARK}")
+}
+
+/// Whether a server's durable mark is intact and covers its whole log. It then survives a later power loss too.
+fn secure_mark(w: &mut World, host: HostId) -> bool {
+    let last = log_records(w, host).last().map(|record| record.sequence);
+    let disk = &mut w.host(host).disk_state;
+    let path = mark_path();
+    let Ok(bytes) = disk.content(&path) else {
+        return false;
+    };
+
+    let marked = DurableMark::parse(&bytes).map(|mark| mark.claimed_sequence());
+    marked == last && disk.flaws(&path).is_empty() && disk.damage(&path, 0, &bytes).is_ok()
 }
 
 /// A server may notice a lost end only if the others can replace its log. Before a cluster has formed, none can.
@@ -459,13 +475,6 @@ fn log_records(w: &World, host: HostId) -> Vec<LogRecord> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_flipped_bit_in_a_record_passes_for_a_torn_write() {
-        assert!(!hides_end(Flaw::FlippedBit(0), RECORDS));
-        assert!(hides_end(Flaw::FlippedBit(0), 0));
-        assert!(hides_end(Flaw::BadSector, RECORDS));
-    }
 
     #[test]
     fn a_lost_end_needs_two_witnesses_of_three_servers_and_three_of_five() {

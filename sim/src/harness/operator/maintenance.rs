@@ -32,7 +32,7 @@ impl Operator {
             let is_server = self.plan.servers.contains(&host) || is_remote(host);
             let may_be_finalized =
                 self.plan.finalizes_by_itself() || LOGBOOK.with_borrow(|log| log.may_be_finalized);
-            if !(is_server && may_be_finalized && self.plan.has_next_level()) {
+            if !(is_server && may_be_finalized) {
                 self.restart_as(host, true).await?;
             }
         }

@@ -59,8 +59,6 @@ pub async fn deploy(number: usize, plan: Arc<CatalogPlan>, recorder: CatalogReco
                 .await
             {
                 match reply.status {
-                    // A restart would undo it.
-                    200 if reply.headers.contains_key("x-muster-warning") => {}
                     200 => break,
                     // An earlier attempt without a response took effect.
                     404 if order.what == InstanceOp::Deregister => break,

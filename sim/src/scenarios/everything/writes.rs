@@ -36,7 +36,8 @@ impl RandomRequest<'_> {
             self.of(&["1s", "3s", "6s"]),
         );
         let param = match self.below(24) {
-            0 | 1 => return delete(format!("kv/{key}")),
+            0 => return delete(format!("kv/{key}")),
+            1 => return delete(format!("kv/{key}?recurse=false")),
             2 => return delete(format!("kv/{key}?cas=$index({key})")),
             3 => return delete(format!("kv/{}?recurse", self.prefix())),
             4 => return delete(format!("kv/{key}?fence={fence}")),
@@ -64,6 +65,7 @@ impl RandomRequest<'_> {
             16 | 17 => format!("&ttl={ttl}"),
             18 => format!("&fence={fence}"),
             19 => format!("&acquire=$holder({key})"),
+            20 => "&sequence=false&ttl-refresh=false".to_owned(),
             _ => String::new(),
         };
         put(format!("kv/{key}?flags={flags}{param}"), value)

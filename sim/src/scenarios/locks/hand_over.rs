@@ -1,6 +1,8 @@
 //! A `muster lock` is killed: its guard releases the lock, also while a server restarts, and a waiter has it long
 //! before TTL or lock-delay could expire. All requests are made by the product's code. The simulator has no processes,
 //! so `tests/process/` checks that the command has ended by then.
+//!
+//! Then a holder loses its session while its command runs, and the waiter must sit out the lock-delay.
 
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
@@ -18,6 +20,8 @@ use std::{fmt, io};
 /// The TTL and the lock-delay both exceed the hand-over limit, so only a release can meet it.
 const TTL: Duration = Duration::from_secs(3600);
 const LOCK_DELAY: Duration = Duration::from_secs(60);
+/// The lock-delay that a waiter sits out.
+const SHORT_LOCK_DELAY: Duration = Duration::from_secs(4);
 /// How long a contender waits for the lock.
 const TIMEOUT: Duration = Duration::from_secs(50);
 /// How long a hand-over may take without faults, and while a server restarts.
@@ -25,6 +29,8 @@ const CALM: Duration = Duration::from_secs(5);
 const TROUBLED: Duration = Duration::from_secs(40);
 /// Attempts to create a session while the cluster forms.
 const ATTEMPTS: u32 = 80;
+
+const SOUND: &str = "users' hosts have no faults";
 
 /// The product's client transport on the simulated network.
 #[derive(Clone)]
@@ -63,7 +69,56 @@ pub async fn hand_over() -> Findings {
             }),
         }
     }
+
+    judged("L14-slot-after-lock-delay", 1);
+    let limit = *rng.pick(&[1, 2, 2, 3]);
+    let losing = lose_holder(*rng.pick(&plan.clients), limit);
+    if let Err(message) = cluster
+        .nodes
+        .spawn(plan.users[0], losing)
+        .await
+        .expect(SOUND)
+    {
+        violations.push(Violation {
+            id: "L14-slot-after-lock-delay",
+            message,
+            at: now(),
+        });
+    }
     Findings { violations, counts }
+}
+
+/// Fills the lock, and ends one holder's session. Another holder then releases its slot and takes it again.
+async fn lose_holder(agent: HostId, limit: u64) -> Result<(), String> {
+    let acquire = async || {
+        let contender = contender(agent, "lost", limit, SHORT_LOCK_DELAY).await?;
+        let is_held = contender.acquire(TIMEOUT).await;
+        is_held
+            .then_some(contender)
+            .ok_or_else(|| "the lock was not to be had".to_owned())
+    };
+
+    let mut holders = Vec::new();
+    for _ in 0..limit {
+        holders.push(acquire().await?);
+    }
+
+    let lost_at = now();
+    holders.remove(0).lose_session().await?;
+    if let Some(other) = holders.pop() {
+        other.abandon().await?;
+        acquire().await?;
+    }
+    acquire().await?;
+
+    // The leader's clock may run fast.
+    let took = Duration::from_nanos(now() - lost_at);
+    if took < SHORT_LOCK_DELAY.mul_f64(0.9) {
+        return Err(format!(
+            "one of {limit} slots was taken {took:?} after its holder was lost"
+        ));
+    }
+    Ok(())
 }
 
 /// Fills a mutex or a semaphore, queues one waiter, and kills a holder.
@@ -74,12 +129,14 @@ async fn round(
     prefix: &'static str,
     restarted: Option<HostId>,
 ) -> Result<(), String> {
-    const SOUND: &str = "users' hosts have no faults";
     let (nodes, user, limit) = (&cluster.nodes, plan.users[0], *rng.pick(&[1, 1, 2, 3]));
     let mut holders = Vec::new();
     for _ in 0..limit {
         let holder = nodes
-            .spawn(user, contender(*rng.pick(&plan.clients), prefix, limit))
+            .spawn(
+                user,
+                contender(*rng.pick(&plan.clients), prefix, limit, LOCK_DELAY),
+            )
             .await
             .expect(SOUND)?;
         let held = nodes.spawn(user, async move {
@@ -92,7 +149,10 @@ async fn round(
         );
     }
     let waiter = nodes
-        .spawn(user, contender(*rng.pick(&plan.clients), prefix, limit))
+        .spawn(
+            user,
+            contender(*rng.pick(&plan.clients), prefix, limit, LOCK_DELAY),
+        )
         .await
         .expect(SOUND)?;
     let waiting = nodes.spawn(user, async move { waiter.acquire(TIMEOUT).await.then(now) });
@@ -132,10 +192,11 @@ async fn contender(
     agent: HostId,
     prefix: &'static str,
     limit: u64,
+    lock_delay: Duration,
 ) -> Result<LockContender<SimTransport>, String> {
     for _ in 0..ATTEMPTS {
         if let Ok(contender) =
-            LockContender::create(SimTransport(agent), prefix, limit, TTL, LOCK_DELAY).await
+            LockContender::create(SimTransport(agent), prefix, limit, TTL, lock_delay).await
         {
             return Ok(contender);
         }

@@ -126,7 +126,6 @@ impl<R: Runtime> TermDuties<'_, R> {
             return;
         }
         reached("finalized-upgrade", active >= FormatLevel::LAST_IMMEDIATE);
-        reached("next-level", level > FormatLevel::NEWEST);
 
         self.set_proposed(level);
         match self.leader.raft.propose(Command::RaiseFormat(level)).await {

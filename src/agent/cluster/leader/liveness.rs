@@ -63,6 +63,10 @@ impl<R: Runtime> LeaderDuties<R> {
                     let answers = self.ask_witnesses(&witnesses, &nodes).await;
                     result = Some(LivenessInput::Answered(answers, self.cluster_facts()));
                 }
+                Some(LivenessOutput::ProbeLog) => {
+                    let is_committed = self.raft.is_committing().await;
+                    result = Some(LivenessInput::Probed(is_committed, self.cluster_facts()));
+                }
                 Some(LivenessOutput::Propose(scope, commands)) => {
                     let is_complete = self.propose_all(commands).await == ProposalProgress::All;
                     result = Some(LivenessInput::Proposed { is_complete });

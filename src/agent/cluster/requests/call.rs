@@ -343,7 +343,8 @@ impl<R: Runtime> Router<R> {
             let server = self.directory.to_ask().map(|server| server.addr);
             return WayToLeader::ClientAgent { server };
         };
-        if raft.leadership().is_us() {
+        // A deposed leader whose disk hangs cannot store its successor's term, and so still believes that it leads.
+        if raft.leadership().is_us() && self.detours.via().is_none() {
             return WayToLeader::Leader;
         }
 

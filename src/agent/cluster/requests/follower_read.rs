@@ -78,9 +78,16 @@ impl<R: Runtime> Reads<'_, R> {
 
     /// Whether this follower has now applied every write that was acknowledged or read before this call.
     pub(super) async fn has_caught_up(self, consistency: Consistency) -> bool {
-        self.router.read_index_queues[consistency as usize]
-            .join()
-            .await
+        let is_leased = |raft: &Raft<R>| raft.relies_on_lease(consistency);
+        let consistency = match self.router.raft().is_some_and(is_leased) {
+            true => Consistency::Default,
+            false => Consistency::Consistent,
+        };
+        self.read_index_queue(consistency).join().await
+    }
+
+    fn read_index_queue(&self, consistency: Consistency) -> &ReadIndexQueue {
+        &self.router.read_index_queues[usize::from(consistency != Consistency::Default)]
     }
 
     /// The log index up to which the leader had committed when this was called. `None` on the leader, and if it grants
@@ -94,7 +101,7 @@ impl<R: Runtime> Reads<'_, R> {
 
     /// Requests read indexes for waiting reads.
     pub async fn serve_follower_reads(self, raft: &Raft<R>, consistency: Consistency) {
-        let mut queue = self.router.read_index_queues[consistency as usize].open();
+        let mut queue = self.read_index_queue(consistency).open();
         let mut readers = Vec::new();
         let mut rounds = FuturesUnordered::new();
         let mut pacer = RoundPacer::default();
@@ -164,7 +171,7 @@ impl<R: Runtime> Reads<'_, R> {
         let addr = hop.filter(|hop| hop.relay == Relay::Server)?.addr;
         let request = AgentRequest::ReadIndex(ReadIndexRequest {
             leader,
-            consistency,
+            consistency: raft.consistency_for_leader(consistency),
             enforcement: self.enforcement(),
         });
         let time = self.router.timeout_of(&request);

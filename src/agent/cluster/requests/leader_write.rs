@@ -39,7 +39,8 @@ pub(super) struct LeaderWrite<'a, R: Runtime> {
 
 /// What a write is allowed by.
 enum Authorization {
-    Token(Rights),
+    /// With the term in which it must be proposed, if the state that allows it is not proven to be current.
+    Token(Rights, Option<u64>),
     /// The command issues a token for a login, whose credentials the leader has verified.
     VerifiedLogin,
 }
@@ -75,18 +76,18 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
     /// `command` is borrowed, because a future holds two copies of each argument. It is left empty.
     async fn run_stages(&self, command: &mut Command) -> Stage<Written> {
         let authorization = self.authorize(command).await?;
-        let rights = match &authorization {
-            Authorization::Token(rights) => {
+        let (rights, term) = match &authorization {
+            Authorization::Token(rights, term) => {
                 self.validate(command, rights).await?;
-                rights
+                (rights, *term)
             }
-            Authorization::VerifiedLogin => &Rights::UNRESTRICTED,
+            Authorization::VerifiedLogin => (&Rights::UNRESTRICTED, None),
         };
         let facts = ResponseFacts::of(command, &authorization);
 
         let (permit, _result_room) = self.admit(command, rights).await?;
         let charge = self.charge(command).await?;
-        let written = self.propose(command, rights, permit, charge).await?;
+        let written = self.propose(command, rights, term, permit, charge).await?;
 
         self.respond(written, rights, facts).await
     }
@@ -95,10 +96,24 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
     /// a login by the token to issue.
     async fn authorize(&self, command: &mut Command) -> Stage<Authorization> {
         if !self.router.access().is_enabled() {
-            return Ok(Authorization::Token(Rights::UNRESTRICTED));
+            return Ok(Authorization::Token(Rights::UNRESTRICTED, None));
         }
 
-        // Without a linearizable view, a new leader that has not applied a revocation yet would accept the token.
+        // A denial needs a proof, and so does a change of ACLs, which may go to the primary instead of into the log.
+        let quorum_timeout = self.router.quorum_timeout(self.deadline);
+        if !matches!(command, Command::Acl(_)) {
+            self.look_up_token().await?;
+            if let Some((term, view)) = self.raft.unproven_view(quorum_timeout).await
+                && let Ok(rights) = self.check_rights(command, &view)
+            {
+                return Ok(Authorization::Token(rights, Some(term)));
+            }
+        }
+
+        Box::pin(self.authorize_with_proof(command)).await
+    }
+
+    async fn authorize_with_proof(&self, command: &mut Command) -> Stage<Authorization> {
         let quorum_timeout = self.router.quorum_timeout(self.deadline);
         let Ok(Ok(view)) = self
             .raft
@@ -126,11 +141,14 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
             return Ok(Authorization::VerifiedLogin);
         }
 
-        cluster_acl
-            .look_up(self.requester)
-            .await
-            .map_err(AttemptEnd::refused)?;
-        self.check_rights(command, &view).map(Authorization::Token)
+        self.look_up_token().await?;
+        let rights = self.check_rights(command, &view)?;
+        Ok(Authorization::Token(rights, None))
+    }
+
+    async fn look_up_token(&self) -> Stage<()> {
+        let looked_up = self.router.cluster_acl().look_up(self.requester).await;
+        looked_up.map_err(AttemptEnd::refused)
     }
 
     fn check_rights(&self, command: &mut Command, view: &View) -> Stage<Rights> {
@@ -297,6 +315,7 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
         &self,
         command: &mut Command,
         rights: &Rights,
+        term: Option<u64>,
         permit: WritePermit,
         _charge: Option<BudgetCharge<'_>>,
     ) -> Stage<Written> {
@@ -311,6 +330,7 @@ impl<'a, R: Runtime> LeaderWrite<'a, R> {
         let proposal = pin!(self.raft.propose_holding(
             std::mem::replace(command, Command::Nothing),
             author,
+            term,
             Some(permit.clone())
         ));
 

@@ -201,7 +201,7 @@ fn row_query<B>(
     name: &str,
     call: &RequestContext<'_, B>,
 ) -> Result<AclQuery, ApiError> {
-    let is_expanded = call.params.has("expanded") && call.params.value("expanded") != Some("false");
+    let is_expanded = call.params.switch("expanded");
     let detail = if is_expanded {
         TokenDetail::Expanded
     } else {

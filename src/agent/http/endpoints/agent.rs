@@ -37,7 +37,7 @@ pub(super) async fn members<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let pool = pool_by_value(call);
+    let pool = asked_pool(call);
     match (
         pool,
         call.params
@@ -127,7 +127,7 @@ pub(super) async fn log_level<R: Runtime, B: Backend>(
 
 pub(super) async fn join<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     call.backend
-        .join(call.name().into_owned(), pool_by_value(call))
+        .join(call.name().into_owned(), asked_pool(call))
         .await?;
     Ok(reply::empty(StatusCode::OK))
 }
@@ -160,16 +160,12 @@ pub(super) async fn reload<R: Runtime, B: Backend>(
 pub(super) async fn force_leave<B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
-    let trace = if call.params.has("prune") {
+    let trace = if call.params.switch("prune") {
         LeaveTrace::Pruned
     } else {
         LeaveTrace::Kept
     };
-    let pool = if call.params.has("wan") {
-        PoolKind::Wan
-    } else {
-        PoolKind::Lan
-    };
+    let pool = asked_pool(call);
     let name = call.name();
 
     // First, because the leader recognises a server by its entry in the pool.
@@ -251,9 +247,8 @@ async fn remove_forgotten<B: Backend>(
     }
 }
 
-/// Any value of `wan` selects the WAN pool, even `false`.
-fn pool_by_value<B: Backend>(call: &RequestContext<'_, B>) -> PoolKind {
-    if call.params.value("wan").is_some() {
+fn asked_pool<B: Backend>(call: &RequestContext<'_, B>) -> PoolKind {
+    if call.params.switch("wan") {
         PoolKind::Wan
     } else {
         PoolKind::Lan

@@ -72,7 +72,7 @@ async fn change<B: Backend>(
 
 async fn datacenters<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let mut reply = reply::json(call.layout, &call.backend.datacenters().await?);
-    if call.params.has("cached") {
+    if call.params.switch("cached") {
         // Every agent has this list locally.
         reply::mark_origin(
             reply.headers_mut(),
@@ -107,7 +107,7 @@ async fn services<R: Runtime, B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::CatalogServices)?;
-    if call.params.has("stream") {
+    if call.params.switch("stream") {
         return Box::pin(super::list_stream::follow::<R, B>(
             call,
             Query::CatalogServices { choice },

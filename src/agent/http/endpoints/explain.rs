@@ -1,7 +1,6 @@
 //! `/v1/explain/`.
 
 use super::RequestContext;
-use super::identity::is_on;
 use crate::http::backend::Backend;
 use crate::http::reply::{self, HttpReply};
 use muster_api::ApiError;
@@ -45,7 +44,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
 
     let request = ExplainRequest {
         subject,
-        is_quick: is_on(call, "quick"),
+        is_quick: call.params.switch("quick"),
         dc: call.dc(),
     };
     let mut diagnosis = call.backend.explain(call.requester, request).await?;

@@ -77,7 +77,7 @@ async fn service<R: Runtime, B: Backend>(
     let choice = call.healthy_choice()?;
     let preference = call.preference()?;
     let service = call.needed("Missing service name")?;
-    if call.params.has("stream") {
+    if call.params.switch("stream") {
         return Box::pin(super::list_stream::follow::<R, B>(
             call,
             Query::HealthService { service, choice },

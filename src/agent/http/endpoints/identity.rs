@@ -32,11 +32,11 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         (IdentityRoute::Nodes, _) => IdentityOperation::ListNodes,
         (IdentityRoute::RevokeNode, _) => IdentityOperation::RevokeNode {
             node: node_of(call)?,
-            force: is_on(call, "force"),
+            force: call.params.switch("force"),
         },
         (IdentityRoute::RevokeCompromised, _) => IdentityOperation::RevokeCompromised {
             node: node_of(call)?,
-            force: is_on(call, "force"),
+            force: call.params.switch("force"),
         },
     };
     Ok(
@@ -63,18 +63,12 @@ fn node_of<B: Backend>(call: &RequestContext<'_, B>) -> Result<NodeName, ApiErro
     NodeName::parse(&name).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
-pub(super) fn is_on<B>(call: &RequestContext<'_, B>, name: &str) -> bool {
-    call.params
-        .given(name)
-        .is_some_and(|value| !["false", "0"].contains(&value))
-}
-
 async fn roots<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let answered = call.read(Query::Trust, call.read_options()?).await?;
     let Rows::Trust(Some(trust)) = &*answered.answer.rows else {
         return absent::mesh();
     };
-    let reply = match is_on(call, "pem") {
+    let reply = match call.params.switch("pem") {
         true => reply::of_type("application/pem-certificate-chain", roots_pem(trust).into()),
         false => reply::json(call.layout, &roots_json(trust, answered.answer.marks.index)),
     };

@@ -387,7 +387,7 @@ async fn write_back<B: Backend>(
     call: &RequestContext<'_, B>,
     command: KvCommand,
 ) -> Result<HttpReply, ApiError> {
-    let in_sequence = call.verb == Verb::Put && call.params.has("sequence");
+    let in_sequence = call.verb == Verb::Put && call.params.switch("sequence");
     let command = match kv::fence(call.params)? {
         fence if in_sequence => Command::Sequence {
             fence,

@@ -1,7 +1,6 @@
 //! `/v1/operator/migration`.
 
 use super::RequestContext;
-use super::identity::is_on;
 use crate::http::backend::Backend;
 use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
@@ -48,12 +47,12 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         (_, Some(name)) => {
             let node =
                 NodeName::parse(name).map_err(|error| ApiError::bad_request(error.to_string()))?;
-            if is_on(call, "cancel") {
+            if call.params.switch("cancel") {
                 MigrationOperation::CancelHost(node)
             } else {
                 MigrationOperation::Host {
                     node,
-                    back: is_on(call, "back"),
+                    back: call.params.switch("back"),
                 }
             }
         }
@@ -101,8 +100,8 @@ fn switch_options<B: Backend>(call: &RequestContext<'_, B>) -> Result<SwitchOpti
     });
 
     Ok(SwitchOptions {
-        force: is_on(call, "force"),
-        drop_set_aside: is_on(call, "drop-set-aside"),
+        force: call.params.switch("force"),
+        drop_set_aside: call.params.switch("drop-set-aside"),
         max_pause: max_pause.transpose()?,
     })
 }

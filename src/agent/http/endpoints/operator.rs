@@ -21,7 +21,7 @@ use muster_state::{Command, Condition};
 pub(super) async fn raft_configuration<B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
-    let source = if call.params.has("stale") {
+    let source = if call.params.switch("stale") {
         AnswerSource::Any
     } else {
         AnswerSource::Leader
@@ -102,7 +102,7 @@ pub(super) async fn upgrade<B: Backend>(
 pub(super) async fn autopilot_configuration<B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
-    let mode = if call.params.has("stale") {
+    let mode = if call.params.switch("stale") {
         ReadMode::Stale { max_age: None }
     } else {
         ReadMode::Default
@@ -186,11 +186,7 @@ pub(super) async fn usage<B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     let Rows::Usage(own) = rows.into_rows() else {
         return Err(unexpected_response());
     };
-    let is_global = call
-        .params
-        .given("global")
-        .is_some_and(|value| value != "false");
-    let others = if is_global {
+    let others = if call.params.switch("global") {
         call.backend.datacenters().await?
     } else {
         Vec::new()

@@ -89,7 +89,7 @@ async fn cpu<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Htt
 
 /// `?debug=1` selects Go's text format.
 fn empty<B>(call: &RequestContext<'_, B>, why: &'static str, body: Bytes) -> HttpReply {
-    let wants_text = call.params.value("debug").is_some_and(|level| level != "0");
+    let wants_text = call.params.switch("debug");
     let mut reply = if wants_text {
         reply::text(StatusCode::OK, format!("{why}\n"))
     } else {

@@ -13,7 +13,8 @@ use muster_api::ApiError;
 use muster_api::definition::{check_from_json, edit_from_json, service_from_json};
 use muster_api::limit::BodyLimit;
 use muster_api::local::{HeartbeatBody, parse_heartbeat};
-use muster_model::{CheckStatus, ErrorKind, Secret, quote};
+use muster_api::params::SwitchValue;
+use muster_model::{CheckStatus, ErrorKind, Secret, if_planted, quote};
 use muster_node::access::{authorize_local, local_service, unknown_target};
 use muster_node::local::{LocalChange, LocalError, Maintenance, OtherChecks};
 use muster_runtime::Runtime;
@@ -38,9 +39,10 @@ pub(super) async fn register_service<R: Runtime, B: Backend>(
     for check in &mut definition.checks {
         check.token.clone_from(&definition.token);
     }
-    let others = match call.params.given("replace-existing-checks") {
-        Some("" | "1" | "true") => OtherChecks::Drop,
-        Some(_) | None => OtherChecks::Keep,
+    let others = if call.params.switch("replace-existing-checks") {
+        OtherChecks::Drop
+    } else {
+        OtherChecks::Keep
     };
     change(
         call,
@@ -154,17 +156,16 @@ pub(super) async fn node_maintenance<B: Backend>(
 }
 
 fn maintenance<B: Backend>(call: &RequestContext<'_, B>) -> Result<Maintenance, ApiError> {
-    let Some(enable) = call.params.given("enable") else {
-        return Err(ApiError::bad_request("Missing value for enable"));
-    };
-    match enable {
-        // The spellings that Go's `ParseBool` accepts.
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Maintenance::On {
+    match call.params.switch_value("enable") {
+        SwitchValue::Absent | SwitchValue::Bare => {
+            Err(ApiError::bad_request("Missing value for enable"))
+        }
+        SwitchValue::On => Ok(Maintenance::On {
             reason: call.params.value("reason").unwrap_or_default().to_owned(),
             token: Secret::given(&own_token(call)),
         }),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Maintenance::Off),
-        other => Err(ApiError::bad_request(format!(
+        SwitchValue::Off => Ok(Maintenance::Off),
+        SwitchValue::Other(other) => Err(ApiError::bad_request(format!(
             "Invalid value for enable: {}",
             quote(other)
         ))),
@@ -225,9 +226,19 @@ async fn if_allowed<B: Backend>(
     if let Some(unknown) = unknown_target(&change, &view).filter(|_| !rights.is_unrestricted()) {
         return Ok(Err(unknown));
     }
-    Ok(call
-        .supervised(call.backend.change_local_or_warn(change))
-        .await)
+
+    // A status is reported again and again, so its sender needs no error in order to retry.
+    let mut needs_disk = !matches!(change, LocalChange::Heartbeat { .. });
+    if_planted!("unstored-success" => needs_disk = false);
+
+    let changing = call.backend.change_local_or_warn(change);
+    match call.supervised(changing).await {
+        Ok(Some(warning)) if needs_disk => Err(ApiError::of_kind(
+            ErrorKind::UnknownOutcome,
+            warning.to_string(),
+        )),
+        done => Ok(done),
+    }
 }
 
 async fn change<B: Backend>(

@@ -159,7 +159,7 @@ impl<B: Backend> RequestContext<'_, B> {
 
     /// Whether a list of entries includes their TTLs.
     pub(super) fn shows_ttls(&self) -> bool {
-        self.params.has("at") || self.params.has("with-ttl")
+        self.params.has("at") || self.params.switch("with-ttl")
     }
 }
 

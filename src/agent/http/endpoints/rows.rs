@@ -81,7 +81,7 @@ impl<B: Backend> RequestContext<'_, B> {
     pub(super) fn catalog_options(&self) -> Result<ReadOptions, ApiError> {
         let options = self.read_options()?;
         let mode = match (options.mode, self.settings.discovery_max_stale) {
-            (ReadMode::Default, Some(age)) if !self.params.has("leader") => {
+            (ReadMode::Default, Some(age)) if !self.params.switch("leader") => {
                 ReadMode::Stale { max_age: Some(age) }
             }
             (mode, _) => mode,

@@ -28,7 +28,7 @@ async fn services<R: Runtime, B: Backend>(
     let options = call.catalog_options()?;
     let (rows, reported) = call.ask(Query::WholeCatalog, options).await?;
 
-    let counts_passing = call.params.has("count-passing");
+    let counts_passing = call.params.switch("count-passing");
     let reply = call.write_rows::<R>(rows, move |to, rows, datacenter| {
         let Rows::WholeNodes(nodes) = rows else {
             return None;

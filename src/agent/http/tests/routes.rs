@@ -315,15 +315,12 @@ fn the_agent_is_asked_to_join_leave_and_let_go() {
         );
         assert!(
             served
-                .get("/v1/agent/members?wan")
+                .get("/v1/agent/members?wan=false")
                 .await
                 .text()
                 .starts_with(r#"[{"Name":"n1","Addr":"127.0.0.1","Port":8301"#)
         );
-        assert_eq!(
-            served.get("/v1/agent/members?wan=false").await.text(),
-            "null"
-        );
+        assert_eq!(served.get("/v1/agent/members?wan").await.text(), "null");
         assert_eq!(
             served.get("/v1/agent/members?wan=1&segment=a").await.status,
             400

@@ -8,6 +8,7 @@ use muster_acl::Rights;
 use muster_config::CheckTuning;
 use muster_health::{self as health, CheckId, CheckResult, Checks, RunNumber};
 use muster_model::simulation::audit;
+use muster_model::simulation::if_planted;
 use muster_model::{CheckStatus, Instant, Machine, Secret, Timestamp};
 use muster_node::antientropy::{self, AntiEntropy};
 use muster_node::local::{
@@ -145,13 +146,16 @@ impl<T> LocalCore<T> {
         let mut touched = Vec::new();
         let mut inputs = VecDeque::new();
         self.take(effects, &mut inputs, &mut touched);
-        while let Some(input) = inputs.pop_front() {
+        while let Some(mut input) = inputs.pop_front() {
             if let health::HealthInput::Forget(check) = &input {
                 self.runs.forget(check);
             }
+            self.refresh_verdict(&mut input);
             self.checks.handle(now.at, input);
             self.drain_checks(now, executor, &mut inputs, &mut touched);
         }
+        audit("check statuses", || self.check_statuses());
+
         if !touched.is_empty() {
             self.tell(
                 now,
@@ -159,6 +163,32 @@ impl<T> LocalCore<T> {
                     view: self.local.view().clone(),
                     touched,
                 },
+            );
+        }
+    }
+
+    /// The registry owns a check's status. An input that was queued before a `Watch` may have changed it since.
+    fn refresh_verdict(&self, input: &mut health::HealthInput) {
+        if_planted!("status-of-two-owners" => return);
+
+        if let health::HealthInput::Watch {
+            definition,
+            verdict,
+        } = input
+            && let Some(check) = self.local.view().any_check(&definition.id)
+        {
+            verdict.status = check.status;
+            verdict.output.clone_from(&check.output);
+        }
+    }
+
+    /// Panics if the health machine would take a change of a status for none.
+    fn check_statuses(&self) {
+        for (id, check) in self.local.view().all_checks() {
+            let watched = self.checks.status_of(id);
+            assert!(
+                watched.is_none_or(|it| it == check.status),
+                "check {id} has two statuses"
             );
         }
     }

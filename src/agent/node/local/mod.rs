@@ -19,6 +19,7 @@ mod maintenance_requests;
 mod records;
 mod removals;
 mod runs;
+mod spare_files;
 mod tokens;
 mod withdrawals;
 mod write_failures;
@@ -173,6 +174,8 @@ impl<R: Runtime> LocalAgent<R> {
         records::write(&disk, &durable)
             .await
             .map_err(StartError::Registrations)?;
+        _ = spare_files::replenish(&disk);
+
         let tuning = &config.check_tuning;
         let health = health::HealthSetup {
             output_limit: tuning.output_max_size,

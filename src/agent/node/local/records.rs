@@ -359,7 +359,7 @@ pub(super) fn file_of(change: &FileChange) -> &RecordFile {
     }
 }
 
-fn path_of(change: &FileChange) -> String {
+pub(super) fn path_of(change: &FileChange) -> String {
     let file = file_of(change);
     format!("{}/{}", file.folder.path(), file.name)
 }

@@ -2,16 +2,17 @@
 //! broken or hung disk cannot keep an instance in service.
 
 use super::core::{LocalCore, StepTime};
-use super::{LocalAgent, SharedLocal, records};
+use super::{LocalAgent, SharedLocal, records, spare_files};
 use muster_acl::Rights;
 use muster_model::memory::{MemoryCharge, MemoryLedger, MemoryOwner};
 use muster_model::{NodeName, codec};
 use muster_node::access::authorize_local;
 use muster_node::local::{FileChange, LocalChange, LocalError, LocalView, RecordFolder};
 use muster_route::admission::WriteClass;
-use muster_runtime::{Runtime, timeout};
+use muster_runtime::{Runtime, is_no_room, timeout};
 use muster_state::journal::RemovalCause;
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
@@ -333,10 +334,9 @@ impl<R: Runtime> LocalAgent<R> {
             )
         };
 
-        // A full disk refuses a new file, but lets the others be deleted.
         let mut warning = None;
         for change in changes {
-            match records::make(&self.0.disk, &change).await {
+            match self.store_withdrawal(&change).await {
                 Ok(()) => self.unstored().changes.retain(|other| *other != change),
                 Err(error) => warning = Some(NotStored::OldStateKept(error.to_string())),
             }
@@ -353,6 +353,25 @@ impl<R: Runtime> LocalAgent<R> {
             unstored.writer = None;
         }
         is_done
+    }
+
+    /// A full disk lets a file be deleted, and has a spare for a new one.
+    async fn store_withdrawal(&self, change: &FileChange) -> io::Result<()> {
+        let disk = &self.0.disk;
+        let stored = records::make(disk, change).await;
+        let FileChange::Write { file, bytes } = change else {
+            return stored;
+        };
+
+        match stored {
+            Ok(()) => _ = spare_files::replenish(disk),
+            Err(error) if is_no_room(&error) => {
+                let path = records::path_of(change);
+                spare_files::store(disk, file.folder.path(), &path, bytes).await?;
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 }
 

@@ -2,12 +2,14 @@
 
 use super::Subscriptions;
 use super::subscription_cache::CopyTime;
+use crate::gossip::GossipPool;
 use crate::node::local::LocalAgent;
 use crate::wire::{QueryAnswer, Refusal};
 use muster_model::Index;
 use muster_node::local::OwnVerdicts;
 use muster_query::{Answer, Query, ReadOptions};
 use muster_runtime::{Runtime, sleep};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +25,8 @@ const OUTAGE_WAIT: Duration = Duration::from_secs(2);
 const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
 
 impl<R: Runtime> Subscriptions<R> {
-    /// Publishes the verdicts of `local` for as long as the catalog may lack them.
-    pub async fn watch_for_outages(&self, local: &LocalAgent<R>) {
+    /// Publishes the verdicts of `local` for as long as the catalog may lack them, and without a leader the deaths in `lan`.
+    pub async fn watch_for_outages(&self, local: &LocalAgent<R>, lan: &GossipPool<R>) {
         let mut was_behind = false;
         let mut writes_begun = 0;
 
@@ -41,14 +43,23 @@ impl<R: Runtime> Subscriptions<R> {
             let is_stuck = lacks_leader || sync.waiting > 0 || has_old_write;
             writes_begun = sync.writes;
 
+            let dead = match lacks_leader {
+                true => OwnVerdicts::dead_nodes(&lan.members()),
+                false => BTreeSet::new(),
+            };
             self.own_verdicts.send_if_modified(|verdicts| {
                 match (is_behind, was_behind, &*verdicts) {
                     (_, _, None) if !is_stuck => false,
                     (false, false, _) => verdicts.take().is_some(),
-                    (_, _, Some(known)) if known.agrees_with(&local.view()) => false,
+                    (_, _, Some(known))
+                        if known.agrees_with(&local.view()) && known.dead == dead =>
+                    {
+                        false
+                    }
                     (true, true, _) | (_, _, Some(_)) => {
                         let mut newest =
                             OwnVerdicts::new(self.router.config().node_name.clone(), local.view());
+                        newest.dead = dead;
                         newest.is_revised = verdicts.is_some();
                         *verdicts = Some(Arc::new(newest));
                         true

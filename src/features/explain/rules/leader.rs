@@ -341,6 +341,13 @@ impl Inquiry {
                 ),
                 "Open the RPC port (8300 by default) between the servers, and check their TLS settings.",
             ),
+            (_, [1]) if voters == 0 => (
+                "not-bootstrapped",
+                "There is no leader, because the cluster has not formed: bootstrap_expect is 1, and that server waits until \
+                 a majority of its join addresses knows no cluster."
+                    .to_owned(),
+                "Start the agents at its join addresses. If there is no cluster, start it with -bootstrap.",
+            ),
             (joined, expected) if voters == 0 => {
                 let why = match expected {
                     [] => "no server has bootstrap_expect".to_owned(),

@@ -14,6 +14,7 @@ use std::time::Duration;
 struct LockingCluster {
     state: State,
     log: Index,
+    now: Timestamp,
 }
 
 impl LockingCluster {
@@ -25,6 +26,7 @@ impl LockingCluster {
         let mut cluster = LockingCluster {
             state: State::default(),
             log: 0,
+            now: Timestamp::default(),
         };
         let node = NodeSpec {
             id,
@@ -51,7 +53,7 @@ impl LockingCluster {
         let stamped = Stamped {
             optional: Default::default(),
             checksum: None,
-            at: Timestamp::default(),
+            at: self.now,
             command,
         };
 
@@ -225,18 +227,63 @@ fn a_rebuilt_node_of_a_new_cluster_takes_over_the_sessions_of_its_name() {
     let mut new = LockingCluster::with_node(FormatLevel::NEWEST, Some(rebuilt));
     new.restore(&lost.state);
 
-    assert!(is_valid(&new.state, &token));
+    let holder = new.state.kv().get(b"job").unwrap().session();
+    assert_eq!(holder, Some(token.session));
     assert_eq!(new.state.nodes().get("n").unwrap().spec.id, Some(rebuilt));
     assert_eq!(new.state.nodes().with_id(former), None);
 }
 
 #[test]
-fn a_new_cluster_takes_the_locks_once_and_keeps_its_id() {
+fn each_cluster_that_restores_a_file_gives_tokens_above_all_earlier_ones() {
     let mut lost = LockingCluster::at(FormatLevel::NEWEST);
+    let archived = lost.lock("job", 1).unwrap();
+    lost.lock("free", 1);
+    lost.unlock("free", 1);
+    let archive = lost.state.clone();
+
+    let hand_over = |cluster: &mut LockingCluster| {
+        ["job", "free"].map(|key| {
+            cluster.unlock(key, 1);
+            let token = cluster.lock(key, 2).unwrap();
+            (token.create_index, token.lock_index)
+        })
+    };
+    let mut highest = hand_over(&mut lost);
+
+    // An application has reached the last one before the operator.
+    for (second, is_in_use) in [(1, false), (2, false), (3, true)] {
+        let mut new = LockingCluster::at(FormatLevel::NEWEST);
+        new.now = Timestamp::from_unix_nanos((1_800_000_000 + second) * 1_000_000_000);
+        if is_in_use {
+            new.create(9, Behavior::Release);
+        }
+
+        new.restore(&archive);
+        assert!(!is_valid(&new.state, &archived));
+        assert_eq!(new.state.kv().get(b"free"), archive.kv().get(b"free"));
+
+        let ranks = hand_over(&mut new);
+        assert!(ranks[0] > highest[0] && ranks[1] > highest[1], "{ranks:?}");
+        highest = ranks;
+    }
+}
+
+#[test]
+fn a_clock_far_ahead_leaves_indexes_at_14_digits() {
+    let mut cluster = LockingCluster::at(FormatLevel::NEWEST);
+    cluster.now = Timestamp::from_unix_nanos(u64::MAX);
+    cluster.restore(&State::default());
+
+    assert_eq!(cluster.state.restored_at().to_string().len(), 14);
+}
+
+#[test]
+fn below_level_8_a_new_cluster_takes_the_locks_once_and_keeps_its_id() {
+    let mut lost = LockingCluster::at(FormatLevel::new(7));
     lost.apply(Command::NameCluster(1));
     let token = lost.lock("job", 1).unwrap();
 
-    let mut new = LockingCluster::at(FormatLevel::NEWEST);
+    let mut new = LockingCluster::at(FormatLevel::new(7));
     new.apply(Command::NameCluster(2));
     new.restore(&lost.state);
     assert!(is_valid(&new.state, &token));

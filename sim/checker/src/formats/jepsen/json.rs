@@ -11,11 +11,16 @@ use crate::formats::{LineError, begins_json_object};
 use crate::warning::Warnings;
 use serde::Deserialize;
 use serde::de::{self, MapAccess};
+use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The fields whose strings are keywords in EDN.
 const KEYWORD_FIELDS: [&str; 3] = ["process", "type", "f"];
+
+/// How deeply a value may be nested.
+const MAX_DEPTH: usize = 100;
 
 /// Whether the first object has Jepsen's field `type` or `f`, which our own lines lack.
 pub(in crate::formats) fn is_its_format(text: &str) -> bool {
@@ -76,17 +81,63 @@ pub(super) fn for_each(
 
 /// The error in an object that begins on `line`.
 fn malformed(line: usize, error: &serde_json::Error) -> LineError {
-    let message = error.to_string();
-    let reason = message.split(" at line ").next().unwrap_or_default();
     LineError {
         line: line + error.line().saturating_sub(1),
-        rule: format!("must be JSON: {reason}"),
+        rule: format!("must be JSON: {}", reason(error)),
     }
+}
+
+/// The error without its position.
+fn reason(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    message
+        .split(" at line ")
+        .next()
+        .unwrap_or_default()
+        .to_owned()
 }
 
 /// The fields of an object. A map would hide one that is repeated.
 #[derive(Default)]
-struct Fields(Vec<(String, Value)>);
+struct Fields(Vec<(String, JsonValue)>);
+
+/// Unlike [`Value`], it keeps the digits of an integer of any size.
+enum JsonValue {
+    Integer(String),
+    Array(Vec<JsonValue>),
+    Object(BTreeMap<String, JsonValue>),
+    Other(Value),
+}
+
+impl JsonValue {
+    fn parse(raw: &RawValue, depth: usize) -> serde_json::Result<JsonValue> {
+        if depth > MAX_DEPTH {
+            return Err(de::Error::custom("recursion limit exceeded"));
+        }
+
+        let text = raw.get();
+        let digits = text.strip_prefix('-').unwrap_or(text);
+        if digits.bytes().all(|byte| byte.is_ascii_digit()) {
+            let integer = if digits == "0" { digits } else { text };
+            return Ok(JsonValue::Integer(integer.to_owned()));
+        }
+
+        let inner = |raw| JsonValue::parse(raw, depth + 1);
+        if text.starts_with('[') {
+            let values: Vec<&RawValue> = serde_json::from_str(text)?;
+            let values = values.into_iter().map(inner);
+            return values.collect::<Result<_, _>>().map(JsonValue::Array);
+        }
+        if text.starts_with('{') {
+            let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text)?;
+            let fields = fields
+                .into_iter()
+                .map(|(name, raw)| Ok((name, inner(raw)?)));
+            return fields.collect::<Result<_, _>>().map(JsonValue::Object);
+        }
+        serde_json::from_str(text).map(JsonValue::Other)
+    }
+}
 
 impl<'de> Deserialize<'de> for Fields {
     fn deserialize<D: de::Deserializer<'de>>(from: D) -> Result<Fields, D::Error> {
@@ -102,8 +153,10 @@ impl<'de> de::Visitor<'de> for Fields {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Fields, A::Error> {
-        while let Some(field) = map.next_entry()? {
-            self.0.push(field);
+        while let Some((name, raw)) = map.next_entry()? {
+            let value =
+                JsonValue::parse(raw, 0).map_err(|error| de::Error::custom(reason(&error)))?;
+            self.0.push((name, value));
         }
         Ok(self)
     }
@@ -143,36 +196,44 @@ fn is_word(text: &str) -> bool {
 }
 
 /// A string that is one word becomes a keyword. It may have its colon already.
-fn keyword(value: &Value) -> String {
-    let word = value.as_str().map(|word| word.trim_start_matches(':'));
-    word.filter(|word| is_word(word))
-        .map_or_else(|| plain(value), |word| [":", word].concat())
-}
-
-/// The first element of each `["r", key, value]` is a keyword.
-fn transaction(value: &Value) -> String {
-    match value.as_array().map(Vec::as_slice) {
-        Some([verb @ Value::String(_), key, value]) => {
-            format!("[{} {} {}]", keyword(verb), plain(key), plain(value))
+fn keyword(value: &JsonValue) -> String {
+    match value {
+        JsonValue::Other(Value::String(word)) if is_word(word.trim_start_matches(':')) => {
+            [":", word.trim_start_matches(':')].concat()
         }
-        Some(parts) => format!(
-            "[{}]",
-            Vec::from_iter(parts.iter().map(transaction)).join(" ")
-        ),
-        None => plain(value),
+        _ => plain(value),
     }
 }
 
-fn plain(value: &Value) -> String {
+/// The first element of each `["r", key, value]` is a keyword.
+fn transaction(value: &JsonValue) -> String {
+    let JsonValue::Array(parts) = value else {
+        return plain(value);
+    };
+    match parts.as_slice() {
+        [verb @ JsonValue::Other(Value::String(_)), key, value] => {
+            format!("[{} {} {}]", keyword(verb), plain(key), plain(value))
+        }
+        parts => format!(
+            "[{}]",
+            Vec::from_iter(parts.iter().map(transaction)).join(" ")
+        ),
+    }
+}
+
+fn plain(value: &JsonValue) -> String {
     match value {
-        Value::Null => "nil".to_owned(),
-        Value::Array(values) => format!("[{}]", Vec::from_iter(values.iter().map(plain)).join(" ")),
-        Value::Object(fields) => {
+        JsonValue::Integer(digits) => digits.clone(),
+        JsonValue::Array(values) => {
+            format!("[{}]", Vec::from_iter(values.iter().map(plain)).join(" "))
+        }
+        JsonValue::Object(fields) => {
             let entries = fields
                 .iter()
                 .map(|(name, value)| format!("{} {}", Value::from(name.as_str()), plain(value)));
             format!("{{{}}}", Vec::from_iter(entries).join(" "))
         }
-        Value::Bool(_) | Value::Number(_) | Value::String(_) => value.to_string(),
+        JsonValue::Other(Value::Null) => "nil".to_owned(),
+        JsonValue::Other(value) => value.to_string(),
     }
 }

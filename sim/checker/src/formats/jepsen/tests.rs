@@ -102,6 +102,32 @@ fn a_version_counts_the_writes_of_its_key() {
 }
 
 #[test]
+fn integers_of_any_size_are_compared_exactly() {
+    let verdict = |written: &str, read: &str| {
+        let lines = [
+            ("invoke", "write", written),
+            ("ok", "write", written),
+            ("invoke", "read", "null"),
+            ("ok", "read", read),
+        ];
+        let lines = lines.map(|(kind, f, value)| {
+            format!(r#"{{"process":0,"type":"{kind}","f":"{f}","value":{value}}}"#)
+        });
+        report(&lines.join("\n")).verdict()
+    };
+
+    for digits in [
+        "1844674407370955161",
+        "-922337203685477581",
+        &"9".repeat(400),
+    ] {
+        let [even, odd] = [6, 7].map(|last| format!("{digits}{last}"));
+        assert_eq!(verdict(&even, &even), Verdict::Linearizable);
+        assert_eq!(verdict(&even, &odd), Verdict::Illegal);
+    }
+}
+
+#[test]
 fn versions_are_checked_without_keys_and_in_json() {
     let keyless = |version| {
         let end = format!(":ok [{version} 3]");
