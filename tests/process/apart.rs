@@ -197,6 +197,13 @@ fn an_empty_server_bootstraps_only_if_its_join_addresses_lead_to_no_cluster() {
     let first = site
         .agent(1, &[LONE[0], LONE[1], &retry_join(&site, 9)])
         .started();
+    let waits = || first.said().contains("not forming a cluster yet");
+    eventually("it waits for its join address", LONG, waits, || {
+        first.said()
+    });
+    assert!(!first.said().contains("formed the cluster"));
+
+    let _listed = site.agent(9, &[]).started();
     eventually(
         "it leads",
         LONG,

@@ -49,7 +49,7 @@ pub fn violation(plan: &Plan, record: &Record, operations: &[Operation]) -> Opti
             } => true,
             Action::Get {
                 mode: Mode::Default,
-            } => !plan.has(Feature::ReadLease),
+            } => !plan.has_lease(!plan.older.is_empty()),
             _ => false,
         };
         if least.is_zero() || !needs_proof {

@@ -251,7 +251,8 @@ pub const INVARIANTS: &[Invariant] = &[
         "one poll of a task that serves requests, gossip or Raft visits at most 32 times the rows of a long list"),
     unproven("U10-results-within-ledger", "an agent's lists and forms exceed their capacity for at most 1 s"),
     proven("U11-health-by-evidence",
-        "no stall or pause of the leader fails a node that is alive when it ends, and in an outage a dead node's instances are left out"),
+        "a live member's `serfHealth` passes within 5 s of gossip's recovery; no stall or pause of the leader fails a node \
+         that is alive when it ends; in an outage a dead node's instances are left out"),
     unproven("O1-own-checks-count", "in an outage an agent applies its own check results"),
     unproven("O2-told-in-time", "watches resume promptly afterwards"),
     unproven("T1-one-bootstrap", "ACL bootstrap succeeds only once, and once more after a reset"),

@@ -120,6 +120,13 @@ impl Plan {
         Feature::OF_BUILT_IN_CA.iter().any(|it| self.has(*it))
     }
 
+    /// Whether a server of this release, or of the older one, answers default reads under its lease.
+    ///
+    /// The older one always does, and so may serve a stale read after a hidden pause. Such plans leave its lease out.
+    pub fn has_lease(&self, is_older: bool) -> bool {
+        self.has(Feature::ReadLease) || is_older && !self.has(Feature::HiddenPauses)
+    }
+
     /// Whether the leader finalizes an upgrade within the run, without an operator.
     pub fn finalizes_by_itself(&self) -> bool {
         self.settings.contains_key("upgrade") || self.rare.contains(&"pending-upgrade")

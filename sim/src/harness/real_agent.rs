@@ -197,7 +197,7 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         .into_iter()
         .flatten()
         .for_each(|(key, value)| text[key] = value);
-    if current_plan().has(sim_plan::Feature::ReadLease) {
+    if current_plan().has_lease(releases::is_older(host)) {
         text["performance"]["read_lease"] = json!(true);
     }
     identities::configure(&current_plan(), host, &mut text);

@@ -1,14 +1,20 @@
 //! U11: a node's health follows the evidence, in both directions.
 
-use crate::harness::script::{eventually, insist, note, plan, request};
+use crate::harness::script::{eventually, insist, note, plan, request, until};
 use crate::harness::{Cluster, Findings, RealAgent};
 use hyper::Method;
+use muster_gossip::{Member, MemberStatus};
+use muster_model::NodeName;
+use muster_state::checks::SERF_HEALTH;
 use serde_json::{Value, json};
 use sim_record::fault::Traffic;
+use sim_record::judgements::judged;
 use sim_record::{Crash, HostId, Prng};
 use sim_world as world;
 use sim_world::runtime::KernelWait;
 use std::time::Duration;
+
+const ID: &str = "U11-health-by-evidence";
 
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 const CLIENTS: [HostId; 4] = [HostId(11), HostId(12), HostId(13), HostId(14)];
@@ -17,6 +23,31 @@ const SUBJECT: HostId = CLIENTS[0];
 
 /// How long after the last fault `serfHealth` must agree with the evidence.
 const AGREES_WITHIN: Duration = Duration::from_secs(5);
+
+/// For the recovery phase of a generated plan, once gossip has converged: no live member stays critical.
+pub(super) async fn await_healthy_members(cluster: &Cluster<RealAgent>) {
+    judged(ID, 1);
+    until(AGREES_WITHIN, || critical_member(cluster).is_none()).await;
+
+    if let Some(name) = critical_member(cluster) {
+        let message = format!("{name} is alive, and still critical after {AGREES_WITHIN:?}");
+        world::with(|w| w.fail(ID, message));
+    }
+}
+
+/// A member that is alive in the leader's gossip, and critical in its state.
+fn critical_member(cluster: &Cluster<RealAgent>) -> Option<NodeName> {
+    let leader = cluster.agent(cluster.leader()?)?.0;
+    let view = leader.raft()?.view();
+    let is_critical = |member: &&Member| {
+        let check = view.state.checks().get(member.name().as_str(), SERF_HEALTH);
+        check.is_some_and(|it| it.status().is_critical())
+    };
+
+    let members = leader.lan().members();
+    let mut alive = members.iter().filter(|it| it.status == MemberStatus::Alive);
+    alive.find(is_critical).map(|it| it.name().clone())
+}
 
 pub(super) async fn return_in_stall() -> Findings {
     let (cluster, mut rng) = start(&SERVERS);
@@ -38,7 +69,7 @@ fn start(servers: &[HostId]) -> (Cluster<RealAgent>, Prng) {
 }
 
 fn findings(outcome: Result<(), String>) -> Findings {
-    Findings::of_script("U11-health-by-evidence", outcome.map(|()| 1))
+    Findings::of_script(ID, outcome.map(|()| 1))
 }
 
 /// Returns the path of a session of [`SUBJECT`].

@@ -7,7 +7,7 @@ use super::catalog::{self, CatalogWorkload};
 use super::changes::{self, ChangesWorkload};
 use super::everything::{self, ApiWorkload};
 use super::locks::{self, LocksWorkload};
-use super::{Scenario, chaos, integrity, membership};
+use super::{Scenario, chaos, evidence, integrity, membership};
 use crate::harness::real_agent::OWN_TOKEN;
 use crate::harness::recovery::{await_quiet_log, settle};
 use crate::harness::workload::{self, HistoryRecorder, calls};
@@ -186,6 +186,7 @@ impl Workloads {
             self.prove(cluster, &primary, &self.keys).await
         };
         let mut recovery = settle(cluster, &primary, early_trials).await;
+        evidence::await_healthy_members(cluster).await;
 
         for client in clients {
             client.await.expect("users' hosts have no faults");

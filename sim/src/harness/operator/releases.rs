@@ -22,7 +22,7 @@ thread_local! {
 }
 
 /// Whether the host's next process will be the older release.
-pub(super) fn is_older(host: HostId) -> bool {
+pub(crate) fn is_older(host: HostId) -> bool {
     let installed = INSTALLED.with_borrow(|installed| installed.get(&host).copied());
     installed.unwrap_or_else(|| current_plan().older.contains(&host))
 }

@@ -256,6 +256,9 @@ fn configure(host: HostId) -> Result<Config, String> {
     for (key, value) in plan.settings.iter().chain(own) {
         text[key] = value.clone();
     }
+    if plan.has(sim_plan::Feature::ReadLease) {
+        text["performance"]["read_lease"] = json!(true);
+    }
     sim_plan::agent_config::load(host, &text).map_err(|error| error.to_string())
 }
 
