@@ -676,7 +676,7 @@ fn what_has_no_effect_yet_is_named() {
 
 #[test]
 fn what_works_but_is_seldom_meant_is_warned_of() {
-    for (text, warned) in [("1", "is 1,"), ("2", "no fault tolerance"), ("4", "even")] {
+    for (text, warned) in [("1", "is 1:"), ("2", "no fault tolerance"), ("4", "even")] {
         let config = parse(&format!("server = true bootstrap_expect = {text}")).unwrap();
         assert!(config.warnings[0].contains(warned), "{:?}", config.warnings);
     }

@@ -55,7 +55,7 @@ incident_kinds! {
         "kept a server that missed a recovery from leading",
         "Start the recovered servers. If they are gone for good, recover with peers.json again.";
     BootstrapSkipped "bootstrap-skipped":
-        "joined an existing cluster instead of bootstrapping",
+        "joined an existing cluster although it has -bootstrap",
         "Remove bootstrap, or set bootstrap_expect to the number of servers.";
     CloneRefused "clone-refused":
         "refused a clone of a live node",

@@ -38,8 +38,8 @@ type ChunkAcknowledged = dyn Fn(NodeId, SocketAddr) -> Option<Instant> + Send + 
 /// The consistency of a linearizable read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Consistency {
-    /// Like `Consistent`. With `performance.read_lease` it is a lease read while the leader's lease holds, with a margin
-    /// for 5 % clock drift.
+    /// Like `Consistent`. With `performance.read_lease` it is a lease read while the leader's lease holds, with a
+    /// margin for 5 % clock drift.
     Default,
     /// Always ReadIndex, which depends on no clock (Ongaro's dissertation, section 6.4).
     Consistent,

@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use muster_model::simulation::{if_planted, reached};
 use muster_model::{FormatLevel, Index, NodeId};
 use muster_runtime::{Elapsed, Runtime};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,7 +30,13 @@ impl<R: Runtime> Raft<R> {
 
         let index = match consistency {
             _ if self.relies_on_lease(consistency) => self.prove_by_lease().await?,
-            Consistency::Default | Consistency::Consistent => self.prove_by_quorum(None).await?,
+            Consistency::Default => self.prove_by_quorum(None).await?,
+            Consistency::Consistent => {
+                let began = R::now();
+                let index = self.prove_by_quorum(None).await?;
+                self.0.meters.consistent_reads.since::<R>(began);
+                index
+            }
             Consistency::ConfirmedBy { follower, term } => {
                 self.prove_by_quorum(Some((follower, term))).await?
             }
@@ -43,7 +50,7 @@ impl<R: Runtime> Raft<R> {
         time: Duration,
         consistency: Consistency,
     ) -> Result<Result<Arc<View>, ReadError>, Elapsed> {
-        self.within(time, self.read_view(consistency)).await
+        self.within(time, pin!(self.read_view(consistency))).await
     }
 
     /// The term that this server believes to lead, and the view that a read would get if it does. That is enough to
@@ -54,7 +61,7 @@ impl<R: Runtime> Raft<R> {
             .prover
             .led_term()
             .filter(|_| !self.is_quarantined())?;
-        let view = self.within(time, self.view_at(term.index)).await;
+        let view = self.within(time, pin!(self.view_at(term.index))).await;
         Some((term.number, view.ok()?.ok()?))
     }
 
@@ -84,8 +91,11 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// A future that is ready at once needs no timer.
-    async fn within<F: Future>(&self, time: Duration, future: F) -> Result<F::Output, Elapsed> {
-        let mut future = std::pin::pin!(future);
+    async fn within<F: Future>(
+        &self,
+        time: Duration,
+        mut future: Pin<&mut F>,
+    ) -> Result<F::Output, Elapsed> {
         match future.as_mut().now_or_never() {
             Some(output) => Ok(output),
             None => Box::pin(self.commit_timeout(time, future)).await,
@@ -100,7 +110,7 @@ impl<R: Runtime> Raft<R> {
             return Ok(view);
         }
 
-        self.applied(index).await?;
+        Box::pin(self.applied(index)).await?;
         Ok(self.view())
     }
 
@@ -111,13 +121,9 @@ impl<R: Runtime> Raft<R> {
             return Ok(index);
         }
 
-        let began = R::now();
+        // Boxed, because a blocking query would keep the room for it while it waits.
         let rounds = &self.0.quorum_rounds;
-        let index = rounds
-            .join::<R>(|| prover.clone().by_round().boxed())
-            .await?;
-        self.0.meters.consistent_reads.since::<R>(began);
-        Ok(index)
+        Box::pin(rounds.join::<R>(|| prover.clone().by_round().boxed())).await
     }
 
     /// It costs one message to openraft, whose result is reused briefly.
@@ -129,7 +135,7 @@ impl<R: Runtime> Raft<R> {
         }
 
         let rounds = &self.0.lease_rounds;
-        rounds.join::<R>(|| self.ask_for_lease().boxed()).await
+        Box::pin(rounds.join::<R>(|| self.ask_for_lease().boxed())).await
     }
 
     fn ask_for_lease(&self) -> impl Future<Output = ReadProof> + use<R> {

@@ -6,8 +6,8 @@
 //! The quorum is that of the committed voters. A successor has these or the next set, because a change begins only
 //! after the last is applied, and the quorums of two consecutive sets intersect.
 //!
-//! openraft keeps one heartbeat in flight to each follower, so a proof of its own would first wait for that reply. It is
-//! asked only for a lease.
+//! openraft keeps one heartbeat in flight to each follower, so a proof of its own would first wait for that reply. It
+//! is asked only for a lease.
 
 use super::config::{PROOF_TIMEOUT, READ_LEASE};
 use super::contacts::Contacts;

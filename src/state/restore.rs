@@ -28,6 +28,9 @@ const NANOS_PER_INDEX: u64 = 40_000;
 /// It leaves room below 10^14, beyond which Lua's JSON loses digits.
 const MAX_CLOCK_INDEX: Index = 90_000_000_000_000;
 
+/// The last bits of the ID of a restore of Consul's snapshot. Every release gives any other restore an odd ID.
+const IMPORT_SUFFIX: u16 = 0xc0c0;
+
 const SUPERSEDED: &str = "another restore began meanwhile, or this one was given up";
 
 /// One idempotent step of a restore, which is identified by a random ID. Returns [`Reply::Took`].
@@ -62,6 +65,17 @@ pub enum RestoreCommand {
     },
 }
 
+impl RestoreCommand {
+    /// The ID of a new restore, which also tells whether it imports a snapshot of Consul.
+    pub fn new_id(random: u128, is_import: bool) -> u128 {
+        if is_import {
+            random << u16::BITS | u128::from(IMPORT_SUFFIX)
+        } else {
+            random | 1
+        }
+    }
+}
+
 /// What a state records about its origin and about past restores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lineage {
@@ -89,6 +103,8 @@ optional_fields! {
 pub(super) enum ReplacementKind {
     /// It changes none, as in a migration, or while older servers apply the same entry.
     Verbatim,
+    /// A snapshot of Consul in a new cluster. Its holders keep their tokens.
+    Import,
     NewCluster,
     InPlace,
 }
@@ -201,7 +217,7 @@ impl State {
             RestoreCommand::Commit { restore } => {
                 self.take_staged(*restore)
                     .map_or_else(Reply::Refused, |state| {
-                        let kind = self.kind_of_restore();
+                        let kind = self.kind_of_restore(*restore);
                         self.replace(log, at, *restore, state, kind, touched)
                     })
             }
@@ -213,11 +229,13 @@ impl State {
         }
     }
 
-    fn kind_of_restore(&self) -> ReplacementKind {
+    fn kind_of_restore(&self, restore: u128) -> ReplacementKind {
         if self.format < FormatLevel::FENCED_RESTORES {
             ReplacementKind::Verbatim
         } else if locks::may_have_had_locks(self) {
             ReplacementKind::InPlace
+        } else if restore as u16 == IMPORT_SUFFIX {
+            ReplacementKind::Import
         } else {
             ReplacementKind::NewCluster
         }
@@ -311,10 +329,10 @@ impl State {
             at: now,
             format: self.format,
         };
-        if kind == ReplacementKind::NewCluster {
+        if matches!(kind, ReplacementKind::NewCluster | ReplacementKind::Import) {
             locks::adopt_rebuilt_nodes(self, &mut state, at, touched);
         }
-        if renews_tokens {
+        if renews_tokens && kind != ReplacementKind::Import {
             locks::carry_over(self, &mut state, applied, touched);
         }
         if is_clocked && knows_nodes && !is_planted("restore-revives-nodes") {

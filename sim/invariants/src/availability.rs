@@ -162,6 +162,21 @@ impl Availability {
         !self.has_path(agent, &lately)
     }
 
+    /// Whether `actual` is `expected` without some instances whose hosts gossip may have declared dead at this time.
+    pub(crate) fn lacks_only_dead(
+        &self,
+        at: Nanos,
+        [expected, actual]: [&[String]; 2],
+        host_of: impl Fn(&str) -> Option<HostId>,
+    ) -> bool {
+        let lately = at.saturating_sub(REJOINING)..at;
+        let was_silent = |host| self.had(&lately, |it| it != Impairment::Slow && it.affects(host));
+
+        let mut lacking = expected.iter().filter(|it| !actual.contains(it));
+        actual.iter().all(|it| expected.contains(it))
+            && lacking.all(|it| host_of(it).is_some_and(was_silent))
+    }
+
     /// Whether `hosts` were a quorum that worked and was linked throughout `time`.
     pub(crate) fn is_working_quorum(&self, hosts: &[HostId], time: &Range<Nanos>) -> bool {
         let mut during = self.stretches.iter().filter(|it| overlap(&it.time, time));

@@ -36,35 +36,38 @@ const BANDWIDTH: u32 = 1_000_000;
 const FLOOD_WRITES: usize = 60;
 const FLOOD_BYTES: usize = 100_000;
 
-/// U1 or U3, by the seed.
+/// U1, in a variant that the seed selects.
 pub(super) async fn lost_by_gossip() -> Findings {
     const BLOCKED: &str = "U1-blocked-gossip";
 
     match current_plan().seed % 6 {
-        0 => findings(BLOCKED, block_gossip(&start().0).await),
-        2 => findings(BLOCKED, lose_address(&start().0, CLIENT).await),
+        2 | 3 => findings(BLOCKED, lose_address(&start().0, CLIENT).await),
         5 => findings(BLOCKED, block_leaders_gossip(&start().0).await),
         4 => {
             let sole_server = Cluster::start(&plan(&SERVERS[..1], &[CLIENT], &[]));
             findings(BLOCKED, lose_address(&sole_server, SERVERS[0]).await)
         }
-        _ => findings(
-            "U3-death-without-leader",
-            die_without_leader(&start().0).await,
-        ),
+        _ => findings(BLOCKED, block_gossip(&start().0).await),
     }
 }
 
-/// U2 or U4, by the seed.
+/// U3.
+pub(super) async fn leaderless_death() -> Findings {
+    let outcome = die_without_leader(&start().0).await;
+    findings("U3-death-without-leader", outcome)
+}
+
+/// U2.
 pub(super) async fn noisy_neighbour() -> Findings {
     let (cluster, seed) = start();
     let mut rng = Prng::new(seed, "isolation", 0);
 
-    if seed.is_multiple_of(2) {
-        findings("U2-noisy-neighbour", flood(&cluster, &mut rng).await)
-    } else {
-        findings("U4-slow-reader", read_slowly(&cluster).await)
-    }
+    findings("U2-noisy-neighbour", flood(&cluster, &mut rng).await)
+}
+
+/// U4.
+pub(super) async fn slow_reader() -> Findings {
+    findings("U4-slow-reader", read_slowly(&start().0).await)
 }
 
 /// U5.

@@ -204,9 +204,13 @@ pub const ALL: &[Scenario] = &[
     with_script("outage", |_| Box::pin(outage::outage()))
         .about("servers are down for a minute: an agent's own checks still apply, and a watch fires as soon as they are back"),
     with_script("lost-by-gossip", |_| Box::pin(isolation::lost_by_gossip()))
-        .about("a node's gossip port is blocked, it loses its address, or it dies while there is no leader: its health must stay true"),
+        .about("a node's gossip port is blocked, or it loses its address: its health must stay true"),
+    with_script("leaderless-death", |_| Box::pin(isolation::leaderless_death()))
+        .about("a node dies while there is no leader: it must be delisted soon after the election"),
     with_script("noisy-neighbour", |_| Box::pin(isolation::noisy_neighbour()))
-        .about("a client floods the log, or an agent reads over a slow link: nobody else may be delayed"),
+        .about("a client floods the log: nobody else may be delayed"),
+    with_script("slow-reader", |_| Box::pin(isolation::slow_reader()))
+        .about("an agent reads over a slow link: nobody else may be delayed"),
     with_script("hung-disk", |_| Box::pin(isolation::hung_disk()))
         .about("every file operation of two agents hangs for a minute: gossip and DNS must go on"),
     with_script("stalled-storage", |_| Box::pin(isolation::stalled_storage()))

@@ -1,5 +1,5 @@
-//! R22: the first server, with `bootstrap_expect = 1`, loses its disk and restarts out of the others' reach. It must form
-//! no second cluster, and join the first when it can.
+//! R22: the first server, with `bootstrap_expect = 1`, loses its disk and restarts out of the others' reach. It must
+//! form no second cluster, and join the first when it can.
 
 use crate::harness::script::{configure, cut, eventually, heal, insist, note, plan, request};
 use crate::harness::{Cluster, Findings, RealAgent};

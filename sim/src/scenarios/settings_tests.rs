@@ -14,7 +14,8 @@ use std::sync::Arc;
 const NOT_IN_PLANS: &[(&str, &[&str])] = &[
     ("the harness sets it, by the plan's hosts and features", &[
         "auto_config.*", "auto_encrypt.*", "bind_addr", "bootstrap_secret", "ca_file", "cert_file", "client_addr",
-        "data_dir", "encrypt", "join_token", "key_file", "node_name", "retry_interval*", "secure", "session_ttl_min",
+        "data_dir", "encrypt", "join_token", "key_file", "node_name", "performance.read_lease", "retry_interval*",
+        "secure", "session_ttl_min",
         "ui_config.enabled", "verify_incoming", "verify_server_hostname",
     ]),
     ("it is another spelling of a key that is generated or listed", &[

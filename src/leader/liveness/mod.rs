@@ -5,8 +5,8 @@
 //! - The other servers, the *witnesses*. A failure that all have seen needs no time to settle. And a leader that has
 //!   failed in their pools cannot trust its own probes, so it hands over to one whose gossip works.
 //!
-//! A proposal that times out may commit at any later time. So a command that takes a node out waits for a *probe* of the
-//! log, and is dropped if the node is back by then. And after any proposal in doubt, a pass follows the next probe.
+//! A proposal that times out may commit at any later time. So a command that takes a node out waits for a *probe* of
+//! the log, and is dropped if the node is back by then. And after any proposal in doubt, a pass follows the next probe.
 
 mod heartbeats;
 mod node_loss;

@@ -49,7 +49,7 @@ impl OwnVerdicts {
         }
     }
 
-    /// The `members` that have failed or left. None unless most are alive, or this agent may be the one that is cut off.
+    /// The `members` that have failed or left. None unless most are alive, because this agent may be cut off.
     pub fn dead_nodes(members: &[Member]) -> BTreeSet<NodeName> {
         if_planted!("dead-in-an-outage" => return BTreeSet::new());
 

@@ -47,7 +47,10 @@ pub(super) async fn flush_until_closed<R: Runtime, D: Disk>(
         () = flushing => {}
         () = sync_mark_when_idle::<R, D>(&shared, mark_file, &marked) => {}
     }
-    _ = mark_file.sync().await;
+
+    if shared.state().failed.is_none() {
+        _ = mark_file.sync().await;
+    }
 }
 
 /// While writes go on, their records mark all but the last batch. It never returns.

@@ -61,7 +61,7 @@ fn the_commands_of_their_page_work() {
         .map(|typed| typed.line.replace("exec", "exec -wait=1ms"))
     {
         assert_eq!(
-            printed(&site, &format!("{line}; echo $?")),
+            printed(&site, &format!("{line} || echo $?")),
             "0 / 0 node(s) completed / acknowledged\n2\n"
         );
     }

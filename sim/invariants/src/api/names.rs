@@ -8,11 +8,13 @@ use super::{ApiCall, ApiRun, failover};
 use crate::state_model::{Permissions, StateModel};
 use muster_state::nodes::NodeSpec;
 use serde_json::Value;
-use sim_record::Violation;
 use sim_record::judgements::{judged, judges};
+use sim_record::{HostId, Violation};
 
 const NOERROR: u16 = 0;
 const NXDOMAIN: u16 = 3;
+/// No generated plan has an agent with a higher number.
+const MAX_HOST: u16 = 255;
 
 pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     let labels: Vec<&str> = call
@@ -73,16 +75,11 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     let is_synced = run.is_synced(call);
 
     // During an outage an agent applies its own check results.
-    let [high, low] = call.agent.0.to_be_bytes();
-    let own = [
-        format!("{}:", call.agent.ip()),
-        format!("10.1.{high}.{low}:"),
-    ];
     let compared = |records: &[Value]| {
         let mut records: Vec<String> = records
             .iter()
             .filter_map(Value::as_str)
-            .filter(|it| is_synced || !own.iter().any(|own| it.starts_with(own)))
+            .filter(|it| is_synced || !is_at(it, call.agent))
             .map(Into::into)
             .collect();
         records.sort();
@@ -93,8 +90,19 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
         return Some(call.violates(BY_THE_MODEL, "a datacenter with instances did not respond"));
     };
     let actual = compared(response.body.as_array()?);
-    let is_right =
-        compared(&newest) == actual || expected.any(|records| compared(&records) == actual);
+
+    // It also leaves out the nodes that gossip has declared dead, unless that empties the response.
+    let may_lack_dead = !is_synced && !response.body.as_array()?.is_empty();
+    let host_of = |record: &str| (1..=MAX_HOST).map(HostId).find(|it| is_at(record, *it));
+    let agrees = |records: &[Value]| {
+        let expected = compared(records);
+        let availability = &run.availability;
+        expected == actual
+            || may_lack_dead
+                && availability.lacks_only_dead(call.time.end, [&expected, &actual], host_of)
+    };
+
+    let is_right = agrees(&newest) || expected.any(|records| agrees(&records));
     (!is_right).then(|| {
         call.violates(
             BY_THE_MODEL,
@@ -104,6 +112,13 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
             ),
         )
     })
+}
+
+/// Whether an SRV record names either address of `host`.
+fn is_at(record: &str, host: HostId) -> bool {
+    let [high, low] = host.0.to_be_bytes();
+    record.starts_with(&format!("{}:", host.ip()))
+        || record.starts_with(&format!("10.1.{high}.{low}:"))
 }
 
 fn served(model: &StateModel, may: &Permissions, service: &str, tag: Option<&str>) -> Vec<Value> {

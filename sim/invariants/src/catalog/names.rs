@@ -1,6 +1,7 @@
 //! D1: a DNS response equals the catalog at one index: all instances of a service except the critical ones. A server
 //! uses an index that it has reached, and no agent uses one that no server has reached. Around an outage, the queried
-//! agent's own instances are exempt, since its local checks decide about them.
+//! agent's own instances are exempt, since its local checks decide about them. Those of nodes that may seem dead
+//! may be missing then, unless that empties the response.
 //!
 //! D2: a critical instance is not returned after its time limit; see [`super::leaves`].
 //!
@@ -13,8 +14,8 @@ use crate::Availability;
 use crate::availability::{APPLIED_WITHIN, UNNOTICED};
 use muster_checker::Nanos;
 use muster_model::{CheckStatus, Index};
-use sim_record::Violation;
 use sim_record::judgements::{judged, judges};
+use sim_record::{HostId, PlanSyntax, Violation};
 
 const MAX_STALE: &str = "D3-max-stale";
 
@@ -103,13 +104,18 @@ fn agrees_from(
     let is_synced = availability.syncs_promptly(lookup.asked, &time);
     let own = format!("{}:", lookup.asked);
     let counts = |line: &&String| is_synced || !line.starts_with(&own);
+    let compared = |lines: &[String]| Vec::from_iter(lines.iter().filter(counts).cloned());
+    let actual = compared(&lookup.lines);
+
+    let may_lack_dead = !is_synced && !lookup.lines.is_empty();
+    let host_of = |line: &str| HostId::from_words(line.split(':').next()?).ok();
+
     let mut catalogs = std::iter::once(history.at(from)).chain(later);
     catalogs.any(|catalog| {
-        catalog
-            .named(&lookup.service)
-            .iter()
-            .filter(counts)
-            .eq(lookup.lines.iter().filter(counts))
+        let expected = compared(&catalog.named(&lookup.service));
+        expected == actual
+            || may_lack_dead
+                && availability.lacks_only_dead(lookup.returned, [&expected, &actual], host_of)
     })
 }
 

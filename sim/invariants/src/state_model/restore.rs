@@ -149,7 +149,8 @@ impl StateModel {
         if !is_in_place && old.restores.format >= FormatLevel::new(5) {
             self.adopt_rebuilt_nodes(&old, at);
         }
-        if is_in_place || is_clocked {
+        let is_from_consul = restore & 0xffff == 0xc0c0;
+        if is_in_place || is_clocked && !is_from_consul {
             self.delay_freed_locks(&old, at);
             self.settle_lost_locks(&old, at);
         }

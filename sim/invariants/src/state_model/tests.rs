@@ -282,7 +282,7 @@ fn story(seed: u64) -> (Vec<Applied>, Vec<State>) {
             );
             let (server, whole) = (HostId(1), Some(Arc::new(command)));
             applied.push(Applied {
-                stamp: Default::default(),
+                stamp: Timestamp::from_unix_nanos(at),
                 at,
                 server,
                 process: 0,

@@ -301,6 +301,11 @@ impl AgentOperator {
         world::with(|w| w.host(host).disk_state.hardware.fails_in = None);
         match response? {
             (200, response) => Ok(Some(response)),
+            (500, response)
+                if self.fault.is_some() && response.to_string().contains("is in effect") =>
+            {
+                Ok(Some(response))
+            }
             (500, _)
                 if fails_in.is_some()
                     || self.fault == Some(Fault::ReadOnly(FaultTarget::At(host))) =>

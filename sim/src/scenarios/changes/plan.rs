@@ -40,7 +40,7 @@ pub fn end(plan: &Plan) -> Duration {
     until(plan) + LISTENING
 }
 
-/// Adds the workload's clients to `plan`. If it `may_restore`, half of the plans restore a snapshot.
+/// Adds the workload's clients to `plan`. If it `may_restore`, two thirds of the plans restore a snapshot.
 pub(in crate::scenarios) fn generate(plan: &mut Plan, may_restore: bool) {
     let (mut rng, until) = (Prng::new(plan.seed, "changes", 0), until(plan));
     let keys = rng.within(3..8);
@@ -60,10 +60,16 @@ pub(in crate::scenarios) fn generate(plan: &mut Plan, may_restore: bool) {
             Vec::new(),
         );
     }
-    plan.add_program(Job::Waiter(*rng.pick(&plan.agents())), Vec::new());
+    for _ in 0..3 {
+        plan.add_program(Job::Waiter(*rng.pick(&plan.agents())), Vec::new());
+    }
     for number in 0..rng.within(1..4) {
         let (damaged, whole, until) = if number == 0 {
-            (2, *rng.pick(&[0, 5]) * u64::from(may_restore), plan.storm)
+            (
+                2,
+                *rng.pick(&[0, 5, 5]) * u64::from(may_restore),
+                plan.storm,
+            )
         } else {
             (0, 0, until)
         };

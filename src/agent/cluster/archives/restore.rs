@@ -72,7 +72,9 @@ impl<R: Runtime> SnapshotArchives<R> {
             );
             return Err(Refusal::Refused(why));
         }
-        let restore = u128::from(R::random()) << 64 | u128::from(R::random() | 1);
+
+        let random = u128::from(R::random()) << 64 | u128::from(R::random());
+        let restore = RestoreCommand::new_id(random, matches!(source, RestoreSource::Converted(_)));
         tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
         match self
             .send_state(context, source, restore, meta.size, clock)

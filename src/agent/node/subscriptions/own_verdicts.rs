@@ -25,7 +25,7 @@ const OUTAGE_WAIT: Duration = Duration::from_secs(2);
 const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
 
 impl<R: Runtime> Subscriptions<R> {
-    /// Publishes the verdicts of `local` for as long as the catalog may lack them, and without a leader the deaths in `lan`.
+    /// Publishes the verdicts of `local` while the catalog may lack them, and without a leader the deaths in `lan`.
     pub async fn watch_for_outages(&self, local: &LocalAgent<R>, lan: &GossipPool<R>) {
         let mut was_behind = false;
         let mut writes_begun = 0;

@@ -194,6 +194,7 @@ async fn a_long_log_opens_with_as_few_syncs_as_a_short_one() {
 async fn a_log_of_the_first_release_which_noted_nothing_is_read() {
     let disk = log_that_ends_in(3).await;
     let silence = |disk: &ModelDisk| {
+        disk.remove(crate::wal::DURABLE_MARK).unwrap();
         disk.contents()
             .keys()
             .for_each(|name| disk.damage(name, |bytes| bytes[32..RECORDS as usize].fill(0)))

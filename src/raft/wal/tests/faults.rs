@@ -135,8 +135,9 @@ async fn a_batch_goes_on_in_the_next_segments_without_a_longer_one() {
         .unwrap();
     assert!(
         disk.contents()
-            .values()
-            .all(|file| file.len() as u64 == OPTIONS.segment_bytes)
+            .iter()
+            .filter(|(name, _)| name.ends_with(".wal"))
+            .all(|(_, file)| file.len() as u64 == OPTIONS.segment_bytes)
     );
     let wal = open(&disk.lose_power(&mut Draws(12))).await;
     assert_eq!(bodies(&wal).await.len(), 12);

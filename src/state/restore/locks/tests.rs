@@ -112,7 +112,11 @@ impl LockingCluster {
     }
 
     fn restore(&mut self, archive: &State) {
-        for step in steps(self.log.into(), archive, 100_000) {
+        self.restore_as(self.log.into(), archive);
+    }
+
+    fn restore_as(&mut self, id: u128, archive: &State) {
+        for step in steps(id, archive, 100_000) {
             assert_eq!(self.apply(step), Reply::Took(true));
         }
     }
@@ -266,6 +270,21 @@ fn each_cluster_that_restores_a_file_gives_tokens_above_all_earlier_ones() {
         assert!(ranks[0] > highest[0] && ranks[1] > highest[1], "{ranks:?}");
         highest = ranks;
     }
+}
+
+#[test]
+fn a_snapshot_of_consul_keeps_its_tokens_and_later_ones_follow_the_clock() {
+    let mut consul = LockingCluster::at(FormatLevel::NEWEST);
+    let token = consul.lock("job", 1).unwrap();
+
+    let mut new = LockingCluster::at(FormatLevel::NEWEST);
+    new.now = Timestamp::from_unix_nanos(1_800_000_000 * 1_000_000_000);
+    new.restore_as(crate::RestoreCommand::new_id(5, true), &consul.state);
+    assert!(is_valid(&new.state, &token));
+    assert_eq!(new.lock("job", 1), Some(token));
+
+    new.unlock("job", 1);
+    assert!(new.lock("job", 2).unwrap().create_index > new.state.restored_at());
 }
 
 #[test]
