@@ -206,7 +206,7 @@ impl Plan {
         let mut rng = Prng::new(self.seed, "patient-clients", 0);
         let is_free = !overrides.is_basic && overrides.are_faults_free();
         let lasts = Duration::from_secs(25);
-        if !is_free || self.storm < LONG_OUTAGE_AT + lasts || !rng.chance(150_000) {
+        if !is_free || self.storm < LONG_OUTAGE_AT + lasts || !rng.chance(300_000) {
             return;
         }
 

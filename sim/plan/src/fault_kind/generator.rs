@@ -51,7 +51,7 @@ impl FaultKind {
             FaultKind::Revert => dice.reverted_disk(),
             FaultKind::Rot => dice.spoiled_files(Fault::Rot),
             FaultKind::ReadErrors => dice.spoiled_files(Fault::BadSector),
-            FaultKind::PowerLoss if dice.rng.chance(700_000) => dice.loss_of_unsynced(),
+            FaultKind::PowerLoss if dice.rng.chance(400_000) => dice.loss_of_unsynced(),
             FaultKind::SlowDisk if dice.rng.chance(400_000) => dice.stalled_storage(),
             FaultKind::DiskFull if dice.rng.chance(200_000) => dice.full_disks(),
             FaultKind::Reset if dice.rng.chance(500_000) => dice.loss_of_responses(),

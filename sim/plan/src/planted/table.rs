@@ -378,7 +378,7 @@ pub const ALL: &[Planted] = &[
         .about("a leader whose disk hangs hands over although too few others can store a vote"),
     planted("unheard-founder", "rebuilt-founder", &["R22-one-founding"], 4)
         .about("a server with `bootstrap_expect = 1` forms a cluster although its join addresses have not answered"),
-    planted("unmarked-end", "core", &["R8-monotonic", "R9-acknowledged-is-committed", "R3-log-matching", "R4-leader-completeness"], 200)
+    planted("unmarked-end", "core", &["R8-monotonic", "R9-acknowledged-is-committed", "R3-log-matching", "R4-leader-completeness"], 400)
         .only(&[FaultKind::Rot, ProcessCrash])
         .about("damage to the last batch of a log passes for a torn write"),
     planted("late-failure", "return-in-stall", &["U11-health-by-evidence"], 6)
@@ -387,7 +387,7 @@ pub const ALL: &[Planted] = &[
         .about("the leader counts its own pause as time without a node's heartbeats"),
     planted("dead-in-an-outage", "death-in-outage", &["U11-health-by-evidence"], 6)
         .about("without a leader, agents serve the instances of nodes that gossip has declared dead"),
-    planted("restore-revives-nodes", "everything", &["Q7-state-by-the-model"], 200)
+    planted("restore-revives-nodes", "changes", &["Q7-state-by-the-model"], 100)
         .about("a restore makes a node healthy that has died or left since the backup"),
     planted("status-of-two-owners", "agents", &["C14-agents-by-the-model", "M1-no-panic"], 200)
         .about("a check that is registered again starts from a status that a queued result has changed since"),

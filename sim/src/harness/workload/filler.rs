@@ -24,8 +24,8 @@ const VALUE_BYTES: [usize; 3] = [24_000, 2_000, 100];
 /// So many values of one size exceed the room that the size before it leaves in generated plans.
 const MAX_KEYS: u32 = 12;
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The trials of the recovery phase report a cluster that still fails by then.
-const MAX_DELETIONS: u32 = 100;
+/// They outlast the wait for an operator who restores a last copy. The trials report a cluster that still fails then.
+const MAX_DELETIONS: u32 = 300;
 
 /// The ways to create a key, as a path and a body. The budget has a rule for each.
 const WRITE_SPELLINGS: [fn(&str, String) -> (String, String); 3] = [

@@ -65,13 +65,22 @@ impl CrowdedCluster {
 
     /// Repeats a request with the management token until it succeeds.
     pub(super) async fn must(&self, line: &str, body: &Value) {
+        self.must_at(&self.agents[0], line, body).await;
+    }
+
+    /// The same at a server without a crowd, which has room for it.
+    pub(super) async fn must_beside_crowds(&self, line: &str, body: &Value) {
+        self.must_at(&self.agents[2], line, body).await;
+    }
+
+    async fn must_at(&self, agent: &AgentProcess, line: &str, body: &Value) {
         let request = CrowdRequest {
             line: line.to_owned(),
             token: ROOT.to_owned(),
             body: body.to_string(),
             ..CrowdRequest::default()
         };
-        let mut connection = KeptConnection::to(self.agents[0].addr(8500));
+        let mut connection = KeptConnection::to(agent.addr(8500));
         let began = Tokio::now();
 
         loop {

@@ -84,5 +84,5 @@ pub(super) async fn fill(cluster: &CrowdedCluster, rows: usize) {
 /// Changes all that is called `x`, in one entry.
 pub(super) async fn write(cluster: &CrowdedCluster, version: usize) {
     let operations = json!(row("x", "x", version));
-    cluster.must("PUT /v1/txn", &operations).await;
+    cluster.must_beside_crowds("PUT /v1/txn", &operations).await;
 }
