@@ -14,6 +14,8 @@ pub const BACKUP_DIRECTORY: &str = "backups";
 
 /// When a plan with [`Feature::PatientClients`] cuts off its leader.
 pub const LONG_OUTAGE_AT: Duration = Duration::from_secs(10);
+/// For how long.
+const LONG_OUTAGE: Duration = Duration::from_secs(25);
 
 /// Certificates are backdated by an hour, and join tokens last as long. Clocks must stay within that.
 const MAX_CLOCK_SKEW_MILLIS: i64 = 50 * 60 * 1_000;
@@ -205,17 +207,21 @@ impl Plan {
     pub fn generate_patient_clients(&mut self, overrides: &ScenarioOverrides) {
         let mut rng = Prng::new(self.seed, "patient-clients", 0);
         let is_free = !overrides.is_basic && overrides.are_faults_free();
-        let lasts = Duration::from_secs(25);
-        if !is_free || self.storm < LONG_OUTAGE_AT + lasts || !rng.chance(300_000) {
-            return;
+        if is_free && self.storm >= LONG_OUTAGE_AT + LONG_OUTAGE && rng.chance(150_000) {
+            self.add_patient_clients(&mut rng);
         }
+    }
+
+    /// Gives them to this plan, and prolongs its faults if they would end too early.
+    pub fn add_patient_clients(&mut self, rng: &mut Prng) {
+        self.storm = self.storm.max(LONG_OUTAGE_AT + LONG_OUTAGE);
 
         let leader = FaultTarget::AtLeaderOr(self.servers[0]);
         let fault = rng.pick(&[Fault::Isolate, Fault::Deafen, Fault::Mute])(leader);
         self.features.push(Feature::PatientClients);
         self.scheduled_faults.push(ScheduledFault {
             at: LONG_OUTAGE_AT,
-            lasts,
+            lasts: LONG_OUTAGE,
             fault,
         });
         self.scheduled_faults.sort_by_key(|scheduled| scheduled.at);

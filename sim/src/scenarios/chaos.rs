@@ -72,6 +72,15 @@ pub const NEW_KEYS: FaultProfile = FaultProfile {
     ..OPERATOR
 };
 
+/// Patient clients in every plan.
+pub(crate) const DEADLINES: FaultProfile = FaultProfile {
+    finish: |plan, _| {
+        plan.add_patient_clients(&mut Prng::new(plan.seed, "patient-clients", 0));
+        workload::generate_users(plan, plan.workload_end());
+    },
+    ..PROFILE
+};
+
 /// A live migration in every plan.
 pub(crate) const MIGRATIONS: FaultProfile = FaultProfile {
     runbooks: &[FaultKind::Migration],

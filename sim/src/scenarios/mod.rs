@@ -323,6 +323,12 @@ const ALIASES: [Scenario; 8] = [
     ),
 ];
 
+const DEADLINES: Scenario = narrowed("deadlines", &chaos::DEADLINES, &[FaultKind::Partition])
+    .about("the leader is cut off for longer than a request may take: each must be answered by its deadline");
+
+const RESTORES: Scenario = narrowed("restores", &changes::PROFILE, &[FaultKind::Clock])
+    .about("changes in a cluster whose clocks alone fail: a restore must wake every blocking query at once");
+
 const MIGRATIONS: Scenario = preset("migrations", &chaos::MIGRATIONS)
     .about("chaos during a live migration, with faults in both clusters");
 
@@ -353,7 +359,7 @@ impl Scenario {
         ALL.iter()
             .copied()
             .chain([STEADY, PRIMARY_GONE, CORE, MIGRATIONS])
-            .chain([KUBERNETES, LARGE_KUBERNETES])
+            .chain([DEADLINES, RESTORES, KUBERNETES, LARGE_KUBERNETES])
             .chain(ALIASES)
             .find(|scenario| scenario.name == name)
     }

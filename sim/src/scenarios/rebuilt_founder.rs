@@ -54,7 +54,11 @@ async fn rebuild(cluster: &Cluster<RealAgent>) -> Result<(), String> {
             (status, body) => Err(format!("a read at {FOUNDER} gets {status} {body}")),
         }
     })
-    .await
+    .await?;
+
+    // Autopilot gives it its vote back.
+    KernelWait::after(Duration::from_secs(20)).await;
+    eventually(Duration::from_secs(60), has_three_voters).await
 }
 
 async fn has_three_voters() -> Result<(), String> {

@@ -32,7 +32,7 @@ pub(super) struct Detours {
     pub(super) abandoned: watch::Sender<BTreeSet<SocketAddr>>,
     /// On a server without a leader: a server that has one.
     via: watch::Sender<Option<SocketAddr>>,
-    /// The highest index of a stale read that a detour answered for this server.
+    /// The highest index of a stale read that another server answered for this server.
     relayed: AtomicU64,
     /// Signals that an RPC to a server has failed.
     pub(super) search_due: Notify,
@@ -59,6 +59,17 @@ impl Detours {
     /// Whether a client may have got `index` from this server by a detour.
     pub(super) fn has_relayed(&self, index: Index) -> bool {
         index <= self.relayed.load(Ordering::Relaxed)
+    }
+
+    /// Whether this server has a leader again, and its own state would still undo an answer that it has relayed.
+    pub(super) fn is_catching_up<R: Runtime>(&self, raft: &Raft<R>) -> bool {
+        let relayed = self.relayed.load(Ordering::Relaxed);
+        if relayed == 0 {
+            return false;
+        }
+
+        let view = raft.view();
+        view.state.index_of(view.log) < relayed && raft.leadership().leader.is_some()
     }
 
     /// Completes when the detour differs from `known`.

@@ -103,6 +103,9 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
 
         let source = match mode {
             ReadMode::Stale { .. } if raft.is_quarantined() => ReadSource::LeaderInstead,
+            ReadMode::Stale { .. } if router.detours.is_catching_up(raft) => {
+                ReadSource::LeaderInstead
+            }
             ReadMode::Stale { .. } => {
                 ReadSource::choose(mode, router.reads().reader_role(), raft.last_contact())
             }
@@ -258,6 +261,21 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
         }
     }
 
+    /// Forwards a stale read that this server's own state cannot answer yet.
+    async fn forward_instead(&self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {
+        let end = self.forward(hop, deadline).await;
+        self.note_relayed(&end);
+        end
+    }
+
+    fn note_relayed(&self, end: &AttemptEnd<Answered>) {
+        if let AttemptEnd::Done(Ok(answered)) = end
+            && let Some(index) = answered.raft_index()
+        {
+            self.router.detours.note_relayed(index);
+        }
+    }
+
     async fn wait_by_detour(&self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {
         let detours = &self.router.detours;
         let end = tokio::select! {
@@ -266,11 +284,7 @@ impl<'a, R: Runtime> RoutedRead<'a, R> {
             () = detours.other_than(Some(hop.addr)) => lost("the detour has changed"),
         };
 
-        if let AttemptEnd::Done(Ok(answered)) = &end
-            && let Some(index) = answered.raft_index()
-        {
-            detours.note_relayed(index);
-        }
+        self.note_relayed(&end);
         end
     }
 }
@@ -342,6 +356,9 @@ impl<R: Runtime> RoutedRequest for RoutedRead<'_, R> {
     async fn send(&mut self, hop: Hop, deadline: Instant) -> AttemptEnd<Answered> {
         if let ReadMethod::Detour = self.method {
             return Box::pin(self.wait_by_detour(hop, deadline)).await;
+        }
+        if self.options().mode != self.asked.mode {
+            return Box::pin(self.forward_instead(hop, deadline)).await;
         }
 
         Box::pin(self.forward(hop, deadline)).await
