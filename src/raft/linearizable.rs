@@ -28,18 +28,13 @@ impl<R: Runtime> Raft<R> {
             return Err(ReadError::Unsettled);
         }
 
-        let index = match consistency {
-            _ if self.relies_on_lease(consistency) => self.prove_by_lease().await?,
-            Consistency::Default => self.prove_by_quorum(None).await?,
-            Consistency::Consistent => {
-                let began = R::now();
-                let index = self.prove_by_quorum(None).await?;
-                self.0.meters.consistent_reads.since::<R>(began);
-                index
-            }
-            Consistency::ConfirmedBy { follower, term } => {
-                self.prove_by_quorum(Some((follower, term))).await?
-            }
+        // Rounds are boxed, because a blocking query would keep the room for them while it waits.
+        let index = if self.relies_on_lease(consistency) {
+            self.prove_by_lease().await?
+        } else if let Some(index) = self.prove_at_once(consistency) {
+            index
+        } else {
+            Box::pin(self.prove_by_round(consistency)).await?
         };
         self.view_at(index).await
     }
@@ -114,16 +109,30 @@ impl<R: Runtime> Raft<R> {
         Ok(self.view())
     }
 
-    async fn prove_by_quorum(&self, follower: Option<(NodeId, u64)>) -> ReadProof {
-        let prover = &self.0.prover;
-        if let Some(index) = prover.without_round(follower) {
-            reached("confirming-follower", follower.is_some());
-            return Ok(index);
-        }
+    /// The read index, if this server is a quorum by itself or with the follower that asks.
+    fn prove_at_once(&self, consistency: Consistency) -> Option<Index> {
+        let follower = match consistency {
+            Consistency::ConfirmedBy { follower, term } => Some((follower, term)),
+            Consistency::Default | Consistency::Consistent => None,
+        };
+        let index = self.0.prover.without_round(follower)?;
+        reached("confirming-follower", follower.is_some());
 
-        // Boxed, because a blocking query would keep the room for it while it waits.
-        let rounds = &self.0.quorum_rounds;
-        Box::pin(rounds.join::<R>(|| prover.clone().by_round().boxed())).await
+        if consistency == Consistency::Consistent {
+            self.0.meters.consistent_reads.since::<R>(R::now());
+        }
+        Some(index)
+    }
+
+    async fn prove_by_round(&self, consistency: Consistency) -> ReadProof {
+        let began = R::now();
+        let round = || self.0.prover.clone().by_round().boxed();
+        let index = self.0.quorum_rounds.join::<R>(round).await?;
+
+        if consistency == Consistency::Consistent {
+            self.0.meters.consistent_reads.since::<R>(began);
+        }
+        Ok(index)
     }
 
     /// It costs one message to openraft, whose result is reused briefly.

@@ -139,6 +139,13 @@ impl TwoClusters {
         let line = (1..=3).fold(line.replace("web-1", "n5"), |line, number| {
             line.replace(&format!("consul-{number}"), &self.site.address(number))
         });
+        let line = match self.is_real() {
+            true => line,
+            false => line.replace(
+                "consul snapshot save",
+                "consul snapshot save -format=consul",
+            ),
+        };
         let path = format!("{}:/usr/bin:/bin", self.site.folder.display());
         let variables = [
             ("PATH", &*path),

@@ -77,13 +77,13 @@ impl<R: Runtime> Reads<'_, R> {
     }
 
     /// Whether this follower has now applied every write that was acknowledged or read before this call.
-    pub(super) async fn has_caught_up(self, consistency: Consistency) -> bool {
+    pub(super) fn has_caught_up(&self, consistency: Consistency) -> impl Future<Output = bool> {
         let is_leased = |raft: &Raft<R>| raft.relies_on_lease(consistency);
         let consistency = match self.router.raft().is_some_and(is_leased) {
             true => Consistency::Default,
             false => Consistency::Consistent,
         };
-        self.read_index_queue(consistency).join().await
+        self.read_index_queue(consistency).join()
     }
 
     fn read_index_queue(&self, consistency: Consistency) -> &ReadIndexQueue {

@@ -74,13 +74,12 @@ impl<R: Runtime> Reads<'_, R> {
         deadline: Instant,
     ) -> AttemptEnd<Answered> {
         // A partitioned leader never gets its quorum. Once it notices, the retry finds the new leader.
-        match raft
-            .read_view_within(
-                self.router.quorum_timeout(deadline),
-                consistency_of(options.mode),
-            )
-            .await
-        {
+        let timeout = self.router.quorum_timeout(deadline);
+        let proven = raft
+            .read_view_within(timeout, consistency_of(options.mode))
+            .await;
+
+        match proven {
             Ok(Ok(view)) => {
                 self.read_current(raft, view, ViewProof::OfLeader, query, options)
                     .await
