@@ -8,7 +8,7 @@ use super::read_index;
 use super::view::View;
 use futures_util::FutureExt;
 use muster_model::simulation::{if_planted, reached};
-use muster_model::{FormatLevel, Index, NodeId};
+use muster_model::{FormatLevel, Index};
 use muster_runtime::{Elapsed, Runtime};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
