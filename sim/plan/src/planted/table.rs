@@ -391,6 +391,8 @@ pub const ALL: &[Planted] = &[
         .about("a restore makes a node healthy that has died or left since the backup"),
     planted("status-of-two-owners", "agents", &["C14-agents-by-the-model", "M1-no-panic"], 200)
         .about("a check that is registered again starts from a status that a queued result has changed since"),
+    planted("stale-after-detour", "first-year", &["K3-stale-order"], 0)
+        .about("a restarted server answers stale reads from its own state before that has reached what it has relayed"),
     planted("unstored-success", "everything", &["Q15-headers-are-true"], 200)
         .about("a maintenance or a deregistration that could not be stored gets 200"),
 ];

@@ -12,7 +12,7 @@ use super::Router;
 use super::router_part;
 use crate::wire::{self, AgentResponse};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use muster_model::Index;
+use muster_model::{Index, if_planted};
 use muster_raft::Raft;
 use muster_rpc::ServerStatus;
 use muster_runtime::{Runtime, sleep, timeout, watch};
@@ -22,6 +22,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
+/// After this, a server no longer expects to catch up soon. It is less than any election timeout.
+const MAX_LEADER_SILENCE: Duration = Duration::from_millis(400);
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long only the current server is asked. It usually answers, which saves connections to the others.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -61,15 +63,20 @@ impl Detours {
         index <= self.relayed.load(Ordering::Relaxed)
     }
 
-    /// Whether this server has a leader again, and its own state would still undo an answer that it has relayed.
+    /// Whether this server hears a leader again, and its own state would still undo an answer that it has relayed.
     pub(super) fn is_catching_up<R: Runtime>(&self, raft: &Raft<R>) -> bool {
+        if_planted!("stale-after-detour" => return false);
+
         let relayed = self.relayed.load(Ordering::Relaxed);
         if relayed == 0 {
             return false;
         }
 
         let view = raft.view();
-        view.state.index_of(view.log) < relayed && raft.leadership().leader.is_some()
+        let hears_leader = raft
+            .leader_silence()
+            .is_some_and(|it| it < MAX_LEADER_SILENCE);
+        hears_leader && view.state.index_of(view.log) < relayed
     }
 
     /// Completes when the detour differs from `known`.
