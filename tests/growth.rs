@@ -87,6 +87,14 @@ fn a_change_after_a_quiet_time_costs_no_scan_and_each_token_keeps_its_own_rows()
     let index = server.connect().get(&paths[1]).index;
     let mut watchers = [&server, &client]
         .map(|agent| agent.open_watchers(2, |number| format!("{}&index={index}", paths[number])));
+
+    // On a busy host the first evaluations could otherwise last into the measurement.
+    for agent in [&server, &client] {
+        for path in &paths {
+            agent.connect().get(path);
+        }
+    }
+
     // Unreferenced results are evicted after two seconds.
     std::thread::sleep(Duration::from_secs(3));
     [&server, &client]
