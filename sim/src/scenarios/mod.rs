@@ -329,6 +329,13 @@ const DEADLINES: Scenario = narrowed("deadlines", &chaos::DEADLINES, &[FaultKind
 const RESTORES: Scenario = narrowed("restores", &changes::PROFILE, &[FaultKind::Clock])
     .about("changes in a cluster whose clocks alone fail: a restore must wake every blocking query at once");
 
+const HEALED_QUORUMS: Scenario =
+    narrowed("healed-quorums", &chaos::PROFILE, &[FaultKind::HealQuorum])
+        .about("a quorum is healed while the other servers stay broken: it must commit writes");
+
+const OLD_DISKS: Scenario = narrowed("old-disks", &integrity::PROFILE, &[FaultKind::Revert])
+    .about("servers' disks go back in time: nothing may be lost");
+
 const MIGRATIONS: Scenario = preset("migrations", &chaos::MIGRATIONS)
     .about("chaos during a live migration, with faults in both clusters");
 
@@ -359,7 +366,8 @@ impl Scenario {
         ALL.iter()
             .copied()
             .chain([STEADY, PRIMARY_GONE, CORE, MIGRATIONS])
-            .chain([DEADLINES, RESTORES, KUBERNETES, LARGE_KUBERNETES])
+            .chain([DEADLINES, RESTORES, HEALED_QUORUMS, OLD_DISKS])
+            .chain([KUBERNETES, LARGE_KUBERNETES])
             .chain(ALIASES)
             .find(|scenario| scenario.name == name)
     }
