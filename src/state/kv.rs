@@ -46,6 +46,8 @@ pub struct Kv {
     /// The index of the last restore in place, or 0. An older key may have had fencing tokens that
     /// its entry knows nothing of.
     pub(super) rolled_back_at: Index,
+    /// See [`Kv::min_token_index`].
+    pub(super) min_token_index: Index,
     pub(super) history: History,
 }
 

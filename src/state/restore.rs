@@ -95,6 +95,8 @@ optional_fields! {
         1 => is_in_place: bool,
         /// Whether the cluster began at format level 5 or later. A restore does not change that.
         2 => has_default_budget: bool,
+        /// The index of a new cluster's first restore, or 0. Older fencing tokens are another cluster's.
+        3 => min_token_index: Index,
     }
 }
 
@@ -287,6 +289,7 @@ impl State {
         } else {
             0
         };
+        self.kv.min_token_index = lineage.optional.min_token_index;
         self.lineage = lineage;
     }
 
@@ -314,6 +317,11 @@ impl State {
         let knows_nodes =
             kind == ReplacementKind::InPlace || health::is_own_past(self, &state, log);
         let renews_tokens = is_clocked || kind == ReplacementKind::InPlace;
+        let min_token_index = match kind {
+            ReplacementKind::NewCluster if is_clocked => at,
+            ReplacementKind::InPlace => self.kv.min_token_index,
+            _ => 0,
+        };
         state.set_lineage(Lineage {
             ahead: at - log,
             restored_at: at,
@@ -321,6 +329,7 @@ impl State {
             optional: LineageFields {
                 is_in_place: renews_tokens,
                 has_default_budget: self.has_default_budget(),
+                min_token_index,
             },
         });
 
@@ -332,7 +341,7 @@ impl State {
         if matches!(kind, ReplacementKind::NewCluster | ReplacementKind::Import) {
             locks::adopt_rebuilt_nodes(self, &mut state, at, touched);
         }
-        if renews_tokens && kind != ReplacementKind::Import {
+        if kind == ReplacementKind::InPlace {
             locks::carry_over(self, &mut state, applied, touched);
         }
         if is_clocked && knows_nodes && !is_planted("restore-revives-nodes") {

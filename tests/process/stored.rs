@@ -244,18 +244,8 @@ fn open_cluster_opens_whole(stored: &Stored) {
     let fresh = stored.start(3, "s1", "fresh", &SERVER, "");
     restore(&fresh, "", &stored.path("backup.snap"));
     // The rest concerns the agents of the original cluster.
-    let of_the_cluster = ["queries", "sessions", "cache", "autopilot"];
+    let of_the_cluster = ["kv", "queries", "sessions", "cache", "autopilot"];
     stored.compare(&fresh, "", "server", Some(&of_the_cluster));
-
-    // A lock keeps its holder and its value, under a new fencing token.
-    let mut keys = stored.record["server"]["kv"].clone();
-    let entries = keys.as_array_mut().expect("a list").iter_mut();
-    for lock in entries.filter(|entry| entry["Session"].is_string()) {
-        let fields = lock.as_object_mut().expect("an entry");
-        fields.retain(|name, _| !name.ends_with("Index"));
-    }
-    let restored = answer(&fresh, "", "kv").expect("the keys");
-    assert!(holds(&keys, &restored), "{keys}\n{restored}");
 
     let export = format!("@{}", stored.path("export.json").display());
     let imported = fresh.command(&["kv", "import"], &[&export]);

@@ -25,6 +25,8 @@ pub struct QueryAnswer {
     pub query_backend: QueryBackend,
     /// Whether this agent overlaid its local check results, during an outage.
     pub has_own_verdicts: bool,
+    /// See [`AnsweredFields::min_token_index`](super::AnsweredFields::min_token_index).
+    pub min_token_index: muster_model::Index,
 }
 
 /// The value of `X-Consul-Query-Backend`.

@@ -486,6 +486,8 @@ optional_fields! {
         1 => pub is_of_consul: bool,
         /// In RPCs only: [`PreparedResult::lock`](muster_query::PreparedResult::lock).
         2 => pub lock: Option<Box<muster_query::FollowedLock>>,
+        /// For a linearizable read of one key: the least `CreateIndex` of a valid fencing token.
+        3 => pub min_token_index: Index,
     }
 }
 

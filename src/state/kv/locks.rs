@@ -38,7 +38,13 @@ impl Kv {
     /// # Errors
     /// If it is not, with the reason.
     pub fn check_token(&self, token: &LockToken) -> Result<(), LockLost> {
-        token_holds(self.get(&token.key).map(|entry| &**entry), token)
+        let entry = self.get(&token.key).map(|entry| &**entry);
+        token_holds(entry, token, self.min_token_index)
+    }
+
+    /// A token with a lower `CreateIndex` is another cluster's, where it may have been lost since the backup.
+    pub fn min_token_index(&self) -> Index {
+        self.min_token_index
     }
 
     /// Checks that `session` could acquire the lock on `key`.
@@ -77,7 +83,10 @@ impl Kv {
             .and_then(|entry| entry.hold.as_deref())
             .cloned()
             .unwrap_or_default();
-        let lock_index = match hold.session {
+
+        // The holder of another cluster's token gets a new one.
+        let is_foreign = existing.is_some_and(|entry| entry.create_index < self.min_token_index);
+        let lock_index = match hold.session.filter(|_| !is_foreign) {
             Some(_) if existing.is_some_and(|entry| write.is_in(entry)) => return Ok(()),
             Some(_) => hold.lock_index,
             None => hold.lock_index + 1,
@@ -223,11 +232,15 @@ impl Kv {
     }
 }
 
-/// Checks `token` against `entry`, the current entry of its key.
+/// Checks `token` against `entry`, the current entry of its key, and against [`Kv::min_token_index`].
 ///
 /// # Errors
 /// If the lock is no longer held, with the reason.
-pub fn token_holds(entry: Option<&Entry>, token: &LockToken) -> Result<(), LockLost> {
+pub fn token_holds(
+    entry: Option<&Entry>,
+    token: &LockToken,
+    min_token_index: Index,
+) -> Result<(), LockLost> {
     let why = match entry {
         None => "the key was deleted",
         Some(entry) if entry.create_index != token.create_index => {
@@ -238,6 +251,9 @@ pub fn token_holds(entry: Option<&Entry>, token: &LockToken) -> Result<(), LockL
             Some(holder) if holder != token.session => "another session holds it",
             Some(_) if entry.lock_index() != token.lock_index => {
                 "it was lost and taken again since"
+            }
+            Some(_) if token.create_index < min_token_index => {
+                "it was restored from a backup; acquire it again for a new token"
             }
             Some(_) => return Ok(()),
         },

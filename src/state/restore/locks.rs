@@ -10,8 +10,9 @@
 //! - No `LockIndex` decreases. That of a key which was deleted meanwhile is unknown, so the next
 //!   acquisition also renews the key's `CreateIndex` (`Kv::put`).
 //!
-//! A new cluster knows of no other holder, so each of the archive's gets a new token. It keeps the tokens
-//! of a snapshot of Consul, and below level 8 those of any archive.
+//! A new cluster knows of no other holder, and changes no key. It refuses the archive's tokens, and gives
+//! a holder a new one when it acquires the lock again. It accepts those of a snapshot of Consul, and
+//! below level 8 those of any archive.
 
 use crate::kv::{Entry, LinkedTables};
 use crate::nodes;

@@ -184,10 +184,12 @@ impl StateModel {
         {
             return Expected::Took(false);
         }
-        if holder.is_some() {
+
+        let existing = self.rows.get(write.key);
+        let is_foreign = existing.is_some_and(|row| row.created < self.restores.min_token_index);
+        if holder.is_some() && !is_foreign {
             self.write(index, write);
         } else {
-            let existing = self.rows.get(write.key);
             let is_renewed = existing.is_some_and(|row| self.restores.renews(row.created));
 
             let row = self.put(index, write);

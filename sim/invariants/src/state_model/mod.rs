@@ -297,8 +297,15 @@ impl StateModel {
             .map(|span| span.since)
     }
 
-    /// The tokens of all locks that are held.
+    /// The tokens that are valid.
     pub fn tokens(&self) -> BTreeSet<LockToken> {
+        let mut tokens = self.held_tokens();
+        tokens.retain(|token| token.create_index >= self.restores.min_token_index);
+        tokens
+    }
+
+    /// The tokens of all locks that are held.
+    fn held_tokens(&self) -> BTreeSet<LockToken> {
         let token = |(key, row): (&Key, &Row)| {
             Some(LockToken {
                 session: row.holder?,

@@ -25,6 +25,8 @@ pub(super) struct Restores {
     at: Index,
     /// Whether it has renewed the fencing tokens.
     has_renewed: bool,
+    /// Tokens with a lower `CreateIndex` are another cluster's.
+    pub(super) min_token_index: Index,
     pub(super) format: FormatLevel,
     /// Whether the cluster has had a session or a restore. Otherwise it is new.
     pub(super) is_used: bool,
@@ -64,6 +66,7 @@ impl Restores {
             ahead: at - log,
             at,
             has_renewed,
+            min_token_index: 0,
             format: self.format,
             is_used: true,
         };
@@ -150,7 +153,11 @@ impl StateModel {
             self.adopt_rebuilt_nodes(&old, at);
         }
         let is_from_consul = restore & 0xffff == 0xc0c0;
-        if is_in_place || is_clocked && !is_from_consul {
+        if !is_in_place && is_clocked && !is_from_consul {
+            self.restores.min_token_index = at;
+        }
+        if is_in_place {
+            self.restores.min_token_index = old.restores.min_token_index;
             self.delay_freed_locks(&old, at);
             self.settle_lost_locks(&old, at);
         }
@@ -251,7 +258,7 @@ impl StateModel {
     }
 
     fn settle_lost_locks(&mut self, old: &StateModel, at: Index) {
-        for token in self.tokens().difference(&old.tokens()) {
+        for token in self.held_tokens().difference(&old.held_tokens()) {
             if self.keeps_holder(old, &token.key) {
                 // It is released and acquired in one step.
                 self.release(at, &token.key);

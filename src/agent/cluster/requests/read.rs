@@ -3,7 +3,7 @@
 use super::unreached_index::is_beyond;
 use super::{AttemptEnd, RequestSubject, Router, router_part};
 use crate::support::meters::AgentCount;
-use crate::wire::{Answered, Refusal};
+use crate::wire::{Answered, AnsweredFields, Refusal};
 use muster_api::read::{ReadMode, ReadOptions};
 use muster_model::simulation::{if_planted, is_planted, takes_rare_turn};
 use muster_model::{Index, Instant, Requester, Topic};
@@ -114,7 +114,7 @@ impl<R: Runtime> Reads<'_, R> {
                 known_leader: true,
                 last_contact: Duration::ZERO,
                 mode: options.mode,
-                optional: Default::default(),
+                optional: optional_fields(raft, query),
                 confirmed_updates: None,
             })),
             Err(Refusal::NotLeader(_)) => AttemptEnd::NotTaken,
@@ -350,4 +350,12 @@ fn refusal_of(e: &ReadError) -> Refusal {
         ReadError::Unsettled => Refusal::NoLeader,
         ReadError::Stopped(_) => Refusal::Refused(e.to_string()),
     }
+}
+
+fn optional_fields<R: Runtime>(raft: &Raft<R>, query: &Query) -> AnsweredFields {
+    let mut fields = AnsweredFields::default();
+    if matches!(query, Query::KvGet { .. }) {
+        fields.min_token_index = raft.view().state.kv().min_token_index();
+    }
+    fields
 }

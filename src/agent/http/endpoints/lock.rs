@@ -41,7 +41,7 @@ pub(super) async fn verify<B: Backend>(
     let Rows::Entry(entry) = &*answered.answer.rows else {
         return Err(unexpected_response());
     };
-    let held = token_holds(entry.as_deref(), &token);
+    let held = token_holds(entry.as_deref(), &token, answered.min_token_index);
     let status = if held.is_ok() {
         StatusCode::OK
     } else {

@@ -38,6 +38,7 @@ async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     let (known_leader, last_contact) = (saved.known_leader, saved.last_contact);
     let answered = QueryAnswer {
         has_own_verdicts: false,
+        min_token_index: 0,
         answer,
         mode,
         known_leader,

@@ -426,6 +426,7 @@ impl Backend for Local {
         let has_own_verdicts = self.store().has_own_verdicts;
         Ok(QueryAnswer {
             has_own_verdicts,
+            min_token_index: 0,
             answer,
             known_leader: true,
             last_contact: AGE,

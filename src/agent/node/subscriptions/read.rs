@@ -421,6 +421,7 @@ impl<R: Runtime> Subscriptions<R> {
 
         QueryAnswer {
             has_own_verdicts: false,
+            min_token_index: 0,
             answer,
             known_leader: freshness.knows_leader(),
             last_contact: freshness.last_contact(),
@@ -554,10 +555,12 @@ fn shown(
         known_leader,
         last_contact,
         mode,
+        optional,
         ..
     } = answered;
     QueryAnswer {
         has_own_verdicts: false,
+        min_token_index: optional.min_token_index,
         answer,
         known_leader,
         last_contact,

@@ -265,6 +265,15 @@ fn each_cluster_that_restores_a_file_gives_tokens_above_all_earlier_ones() {
         new.restore(&archive);
         assert!(!is_valid(&new.state, &archived));
         assert_eq!(new.state.kv().get(b"free"), archive.kv().get(b"free"));
+        if !is_in_use {
+            assert_eq!(new.state.kv().get(b"job"), archive.kv().get(b"job"));
+            new.restore(&archive);
+            assert!(!is_valid(&new.state, &archived));
+        }
+
+        let renewed = new.lock("job", 1).unwrap();
+        assert!(is_valid(&new.state, &renewed) && renewed.create_index > highest[0].0);
+        assert_eq!(new.lock("job", 1), Some(renewed));
 
         let ranks = hand_over(&mut new);
         assert!(ranks[0] > highest[0] && ranks[1] > highest[1], "{ranks:?}");
