@@ -78,3 +78,40 @@ fn a_restore_revives_neither_tokens_nor_retired_instances() {
         await_port(82);
     }
 }
+
+#[test]
+fn a_new_cluster_refuses_an_archived_token_until_its_holder_acquires_again() {
+    let site = Site::new("restore-elsewhere");
+    let await_writes = |agent: &Agent| {
+        let takes_writes = || agent.put("a", "1");
+        eventually("it takes writes", LONG, takes_writes, || agent.said());
+    };
+    let snapshot = |agent: &Agent, verb: &str| {
+        let file = site.folder.join("backup.snap").display().to_string();
+        let output = agent.command(&["snapshot", verb], &[&file]);
+        assert!(output.status.success(), "{}", text(&output.stderr));
+    };
+
+    let former = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
+    await_writes(&former);
+    let holder = session(&former);
+    let archived = acquire(&former, "job", &holder).expect("it is free");
+    snapshot(&former, "save");
+
+    let server = site.agent(2, &["-server", "-bootstrap-expect=1"]).started();
+    let join = format!("-retry-join={}", server.address);
+    let client = site.agent(3, &[&join]).started();
+    await_writes(&client);
+    snapshot(&client, "restore");
+    assert_eq!(client.json("/v1/kv/job"), former.json("/v1/kv/job"));
+
+    let statuses = |token: &str| {
+        ["GET /v1/lock/verify?token", "PUT /v1/kv/result?fence"]
+            .map(|line| client.ask("", &format!("{line}={token}"), "").status)
+    };
+    assert_eq!(statuses(&archived), [409, 409]);
+
+    let renewed = acquire(&client, "job", &holder).expect("it still holds the lock");
+    assert_eq!(statuses(&renewed), [200, 200]);
+    assert_eq!(statuses(&archived), [409, 409]);
+}
