@@ -8,7 +8,7 @@ use super::handle::OpenRaft;
 use super::setup::PROPOSALS;
 use super::types::Types;
 use muster_model::simulation::is_at_bound;
-use muster_runtime::{Runtime, yield_now};
+use muster_runtime::{Executor, Runtime, yield_now};
 use muster_state::Stamped;
 use openraft::alias::WriteResponderOf;
 use openraft::errors::Fatal;
@@ -34,11 +34,10 @@ impl<R: Runtime> ProposalBatcher<R> {
     pub(super) fn start(core: OpenRaft<R>) -> ProposalBatcher<R> {
         let (queue, proposals) = mpsc::channel(PROPOSALS);
         let queued = Arc::<AtomicUsize>::default();
-        drop(R::spawn(submit_batches::<R>(
-            core.clone(),
-            proposals,
-            queued.clone(),
-        )));
+
+        // It runs among the proposers, because a yield gives way only to the tasks of its own executor.
+        let submitting = submit_batches::<R>(core.clone(), proposals, queued.clone());
+        drop(R::spawn_on(Executor::Main, submitting));
 
         ProposalBatcher {
             core,
