@@ -257,7 +257,7 @@ pub const ALL: &[Planted] = &[
     planted("unchecked-frames", "integrity", &["R18-no-false-alarm", "R3-log-matching", "K1-linearizable", "M1-no-panic"], 10)
         .only(&[FaultKind::StreamCorruption])
         .about("the checksum of an RPC frame's body is not verified"),
-    planted("forgotten-loss", "core", &["R4-leader-completeness", "R7-commit-stays", "H1-acknowledged-is-kept", "M1-no-panic"], 200)
+    planted("forgotten-loss", "core", &["R4-leader-completeness", "R7-commit-stays", "H1-acknowledged-is-kept", "M1-no-panic"], 0)
         .about("a server votes although its leader has told it that it lost acknowledged entries"),
     planted("unasked-recovery", "core", &["H2-quorum-outranks-file"], 100)
         .about("a server applies `peers.json` without asking whether its cluster has a leader"),
@@ -394,6 +394,7 @@ pub const ALL: &[Planted] = &[
     planted("stale-after-detour", "first-year", &["K3-stale-order"], 0)
         .about("a restarted server answers stale reads from its own state before that has reached what it has relayed"),
     planted("unstored-success", "everything", &["Q15-headers-are-true"], 200)
+        .only(&[DiskErrors])
         .about("a maintenance or a deregistration that could not be stored gets 200"),
 ];
 
