@@ -28,7 +28,7 @@ const WAITING_BYTES: usize = 10 << 10;
 const SHARED_HANDLER_BYTES: usize = 10 << 10;
 /// A head is held as it arrived, as parameters, and in the query and its copies.
 const HEAD_COPIES: usize = 4;
-/// [`BUFFERED_BYTES`] covers a head or a body of this size, so that most requests leave the ledger alone.
+/// `BUFFERED_BYTES` covers a head or a body of this size, so that most requests leave the ledger alone.
 pub const ORDINARY_BYTES: usize = 1 << 10;
 
 /// A body is held as it arrived, and as a command.

@@ -5,7 +5,7 @@
 //! - [`Forms`] holds what derives from one version of rows, such as an encoded body or a delta. A form dies with its
 //!   rows.
 //!
-//! Both charge the [memory ledger](muster_model::memory), and drop entries by [one rule](eviction). Neither computes
+//! Both charge the [memory ledger](muster_model::memory), and drop entries by one rule (`eviction`). Neither computes
 //! anything long: [`Lists`] hands out an [`Evaluation`], which owns its inputs, so the driver runs it on any thread and
 //! holds no lock meanwhile.
 
