@@ -204,7 +204,7 @@ fn a_service_does_not_outlive_a_killed_run() {
     let (agent, site) = serving("orphaned");
     let (works, reported) = (site.folder.join("works"), site.folder.join("told"));
     let line = format!(
-        "trap 'echo told > {}; exit' TERM; echo $$ > {}; while true; do sleep 0.02; done",
+        "trap 'echo told > {}; exit 0' TERM; echo $$ > {}; while true; do sleep 0.02; done",
         reported.display(),
         works.display()
     );

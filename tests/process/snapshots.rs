@@ -298,7 +298,7 @@ fn a_holder_whose_lock_a_restore_takes_away_is_told() {
     let (cluster, file, _) = restored_young_cluster();
     let log_stream = cluster.site.folder.join("journal");
     let line =
-        "trap 'echo told >> $J; exit' TERM; echo works >> $J; while true; do sleep 0.02; done";
+        "trap 'echo told >> $J; exit 0' TERM; echo works >> $J; while true; do sleep 0.02; done";
     let mut command = super::muster();
     command
         .arg("lock")

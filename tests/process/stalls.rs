@@ -4,13 +4,14 @@ use super::preload::preload;
 use super::{Agent, LONG, SOON, Site, eventually, text};
 use crate::http::{self, Answer, Request};
 use muster_agent::http::route_permissions;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufReader, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use test_support::skip::{has, has_namespaces, has_programs};
 
 const SHORT_HOLD: &str = r#"-hcl=performance { rpc_hold_timeout = "1s" }"#;
@@ -203,30 +204,36 @@ fn a_restore_may_take_longer_than_the_deadline_while_it_moves() {
     assert_eq!(server.value("up").as_deref(), Some("1"));
 }
 
-/// Once the file `SLOW` exists, the RPC port receives 25 kB a second.
+/// Once the file `SLOW` exists, the RPC port receives 1 Mbit/s, the least that is supported.
 const SLOW_RPC: &str = r#"
 #include <arpa/inet.h>
 ssize_t recv(int fd, void *bytes, size_t room, int flags) {
     struct sockaddr_in own = {0};
     socklen_t size = sizeof own;
     getsockname(fd, (struct sockaddr *) &own, &size);
-    int is_slow = ntohs(own.sin_port) == 8300 && room > 2048 && access(getenv("SLOW"), F_OK) == 0;
 
-    ssize_t got = syscall(SYS_recvfrom, fd, bytes, is_slow ? 2048 : room, flags, 0, 0);
-    if (is_slow && got == 2048) usleep(80000);
+    ssize_t got = syscall(SYS_recvfrom, fd, bytes, room, flags, 0, 0);
+    if (got > 0 && ntohs(own.sin_port) == 8300 && access(getenv("SLOW"), F_OK) == 0) usleep(got * 8);
     return got;
 }
 "#;
 
 #[test]
 #[ignore = "long tier"]
-fn one_piece_of_a_restore_may_take_longer_than_the_deadline_on_a_slow_link() {
+fn one_step_of_a_restore_may_take_longer_than_the_deadline_on_a_slow_link() {
     let site = Site::new("restore-on-a-slow-link");
     let slow = site.folder.join("slow");
     let join = format!("-retry-join={}", site.address(1));
+    let large_limit = "-hcl=limits { txn_max_req_len = 4194304 }";
+    let flags = [
+        "-server",
+        "-bootstrap-expect=2",
+        &join,
+        SHORT_HOLD,
+        large_limit,
+    ];
 
-    let mut servers =
-        [1, 2].map(|n| site.agent(n, &["-server", "-bootstrap-expect=2", &join, SHORT_HOLD]));
+    let mut servers = [1, 2].map(|n| site.agent(n, &flags));
     for server in &mut servers {
         if !cfg!(target_os = "linux") || !preload(&site, server, SLOW_RPC) {
             return;
@@ -236,16 +243,11 @@ fn one_piece_of_a_restore_may_take_longer_than_the_deadline_on_a_slow_link() {
     servers.iter_mut().for_each(Agent::start);
     await_cluster(&servers[0]);
 
-    // It must not compress.
-    let numbers = std::iter::successors(Some(1_u32), |n| {
-        Some(n.wrapping_mul(1_664_525).wrapping_add(1_013_904_223))
-    });
-    let value = String::from_iter(
-        numbers
-            .take(400_000)
-            .map(|n| char::from(33 + (n >> 24) as u8 % 94)),
-    );
-    assert!(servers[0].put("large", &value));
+    // After this, the next entry is the test's.
+    for server in &servers {
+        let is_synced = || server.said().contains("Synced node info");
+        eventually("it is registered", LONG, is_synced, || server.said());
+    }
 
     let leader = servers[0].json("/v1/status/leader").expect("a leader");
     let is_leader = |it: &&Agent| leader == format!("{}:8300", it.address);
@@ -256,11 +258,27 @@ fn one_piece_of_a_restore_may_take_longer_than_the_deadline_on_a_slow_link() {
         ..Request::get("/v1/snapshot", LONG + DEADLINE)
     };
 
+    // An entry of 2.1 MB is ahead of the restore's first step for 17 s.
+    let value = "eHh4".repeat(140_000);
+    let set = |n| json!({"KV": {"Verb": "set", "Key": format!("big/{n}"), "Value": value}});
+    let transaction = Value::from_iter((0..5).map(set)).to_string();
+    let last_index = || {
+        let own = leader.json("/v1/agent/self").expect("it answers");
+        own["Stats"]["raft"]["last_log_index"].clone()
+    };
+    let before = last_index();
     std::fs::write(slow, "").expect("written");
-    let began = std::time::Instant::now();
-    let answer = http::call(&leader.http, &restore).expect("a response");
-    assert_eq!(answer.status, 200, "{}", text(&answer.body));
-    assert!(began.elapsed() > DEADLINE, "the link was slow");
+
+    thread::scope(|scope| {
+        scope.spawn(|| leader.call("PUT", "/v1/txn", Some(&transaction), LONG));
+        let is_in_log = || last_index() != before;
+        eventually("the log has it", LONG, is_in_log, || leader.said());
+
+        let began = Instant::now();
+        let answer = http::call(&leader.http, &restore).expect("a response");
+        assert_eq!(answer.status, 200, "{}", text(&answer.body));
+        assert!(began.elapsed() > DEADLINE, "the link was slow");
+    });
 }
 
 #[test]
