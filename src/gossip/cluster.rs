@@ -22,9 +22,6 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The tag in which a server names its epoch, after a recovery by `peers.json`.
-pub const EPOCH_TAG: &str = "dc_epoch";
-
 /// How many members are told that this agent leaves for another cluster. They spread it.
 const LEAVE_WITNESSES: usize = 5;
 

@@ -200,6 +200,7 @@ impl Gossip {
         }
         if announcement == Announcement::Broadcast {
             self.broadcast_alive(now, id);
+            self.report_recovery(now, id);
         }
         Ok(())
     }
@@ -239,6 +240,7 @@ impl Gossip {
         }
         // Stale. But a member that we consider dead may be alive and unaware: notify it, so that it refutes.
         if alive.incarnation <= slot.incarnation {
+            self.learn_recovery(id, &alive);
             if dead {
                 self.contradict(now, &alive.profile);
             }
@@ -263,6 +265,7 @@ impl Gossip {
         }
         if_planted!("untold-return" => if dead { return Ok(()) });
         self.broadcast_alive(now, id);
+        self.report_recovery(now, id);
         Ok(())
     }
 

@@ -10,6 +10,7 @@ mod order;
 mod probing;
 mod questions;
 mod random;
+mod recovery;
 mod refuting;
 mod releases;
 mod story;
