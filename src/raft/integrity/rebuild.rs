@@ -57,6 +57,10 @@ enum RebuildObstacle {
     Entry(Index),
     #[error("the end of the log is lost, and too few servers with a complete log answer")]
     End,
+    #[error(
+        "its last record is torn or damaged, so it waits up to {VOTE_TIMEOUT:?} for the voters that may have it"
+    )]
+    Doubt,
     #[error("its last vote is lost, and too few servers answer")]
     Vote,
 }
@@ -327,6 +331,7 @@ impl<R: Runtime> LogRebuild<R> {
             committed,
             peers: &peers,
             has_outwaited_replies,
+            is_end_doubtful: self.survey.is_end_doubtful,
         };
 
         let mut missing = None;
@@ -345,7 +350,10 @@ impl<R: Runtime> LogRebuild<R> {
             }
         }
 
-        let index = missing.ok_or(RebuildObstacle::End)?;
+        let index = missing.ok_or(match own.is_end_lost {
+            true => RebuildObstacle::End,
+            false => RebuildObstacle::Doubt,
+        })?;
         self.fetch_snapshot(index, found).await;
         Err(RebuildObstacle::Entry(index))
     }
@@ -449,7 +457,13 @@ impl<R: Runtime> LogRebuild<R> {
         );
 
         wal::rewrite::<R>(self.snapshots.disk(), &self.survey, contents).await?;
-        self.incidents.record(IncidentKind::LogRepaired, detail);
+
+        // An ordinary power loss is no incident.
+        if self.survey.is_end_doubtful && self.survey.damage.is_empty() {
+            tracing::warn!("the log's last record was torn or damaged: {detail}");
+        } else {
+            self.incidents.record(IncidentKind::LogRepaired, detail);
+        }
         Ok(())
     }
 }

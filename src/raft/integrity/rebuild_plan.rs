@@ -10,10 +10,14 @@
 //!
 //! Without one of these an entry may be committed and gone, and the server waits. For a lost vote it takes one for
 //! nobody in the highest term that the witnesses know, so that it grants no other in a term that has had a leader.
+//!
+//! A *doubtful* end is probably a torn write, for which no witness may ever come. The server takes the newest log once
+//! all voters have answered, or it has waited long enough.
 
 use super::messages::LogReport;
 use super::outline::{LogOutline, LogPoint};
 use muster_model::{NodeId, VoterSets};
+use std::cmp::Reverse;
 
 /// What a damaged server has learned.
 pub(super) struct RebuildPlan<'a> {
@@ -23,12 +27,19 @@ pub(super) struct RebuildPlan<'a> {
     pub peers: &'a [LogReport],
     /// Whether the votes and acknowledgements from before its restart are too old to be counted by a silent server.
     pub has_outwaited_replies: bool,
+    /// Whether its last record is either torn or damaged.
+    pub is_end_doubtful: bool,
 }
 
 impl RebuildPlan<'_> {
-    /// The logs that it may take, the cheapest first.
+    /// The logs that it may take, the cheapest first. With a doubtful end, the newest first.
     pub(super) fn logs(&self) -> Vec<LogOutline> {
         let mut logs = Vec::new();
+        let awaits_voters = self.voters().is_some() && !self.have_all_answered();
+        if self.is_end_doubtful && awaits_voters && !self.has_outwaited_replies {
+            return logs;
+        }
+
         if !self.own.is_end_lost {
             logs.push(self.own.outline.clone());
         }
@@ -49,6 +60,9 @@ impl RebuildPlan<'_> {
             for report in self.reports() {
                 log.learn_from(&report.outline);
             }
+        }
+        if self.is_end_doubtful {
+            logs.sort_by_key(|log| Reverse(log.last()));
         }
         logs
     }
@@ -134,13 +148,20 @@ mod tests {
 
     /// The logs that the first server may take, and its term.
     fn plan(logs: &[&str]) -> (String, Option<u64>) {
+        plan_with(logs, |_| {})
+    }
+
+    fn plan_with(logs: &[&str], change: fn(&mut RebuildPlan<'_>)) -> (String, Option<u64>) {
         let reports: Vec<_> = (1..).zip(logs).map(|(id, log)| report(id, log)).collect();
-        let plan = RebuildPlan {
+        let mut plan = RebuildPlan {
             own: &reports[0],
             committed: None,
             peers: &reports[1..],
             has_outwaited_replies: true,
+            is_end_doubtful: false,
         };
+        change(&mut plan);
+
         let spell = |log: &LogOutline| -> String {
             let terms = (0..=log.last().unwrap().index).map(|index| log.at(index));
             terms
@@ -165,6 +186,21 @@ mod tests {
         assert_eq!(plan(&["1?2", "1"]).0, "1?2");
         assert_eq!(plan(&["1?2", "1", "11"]).0, "1?2 11");
         assert_eq!(plan(&["1?2", "13"]).0, "1?2 13");
+    }
+
+    #[test]
+    fn a_doubtful_end_waits_a_while_for_silent_voters_and_takes_the_newest_log() {
+        let at_once = |logs| {
+            plan_with(logs, |it| {
+                (it.is_end_doubtful, it.has_outwaited_replies) = (true, false)
+            })
+        };
+        assert_eq!(at_once(&["11", "1"]).0, "");
+        assert_eq!(at_once(&["11", "1", "111"]).0, "111 11");
+
+        let later = |logs| plan_with(logs, |it| it.is_end_doubtful = true);
+        assert_eq!(later(&["11", "1"]), ("11".to_owned(), Some(1)));
+        assert_eq!(later(&["11", "111"]).0, "111 11");
     }
 
     #[test]

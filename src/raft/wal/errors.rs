@@ -20,6 +20,9 @@ pub enum OpenWalError {
          still holds. See docs/operate/recovery.md"
     )]
     Damaged(#[from] LogDamage),
+    /// The last record is invalid, and may have been acknowledged.
+    #[error("write-ahead log: its last record is torn or damaged")]
+    DoubtfulEnd,
 }
 
 /// A fatal error of the write-ahead log, which every later operation returns too. After a failed write or fsync the

@@ -296,6 +296,11 @@ pub fn claim(bytes: &[u8]) -> Option<(RecordHeader, usize)> {
     ))
 }
 
+/// These two fields of what may be a record header, however implausible the rest is.
+pub(super) fn stated_sequence_and_length(bytes: &[u8]) -> Option<(u64, usize)> {
+    (bytes.len() >= HEADER).then(|| (u64_at(bytes, 9), u32_at(bytes, 4) as usize))
+}
+
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }

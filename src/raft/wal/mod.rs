@@ -11,6 +11,7 @@
 //! nothing and a full disk can be handled gracefully. Purging frees whole segments, and recycles the first as the next
 //! spare: its blocks are already written, which makes later fsyncs cheaper.
 
+mod doubtful_end;
 mod durable_mark;
 mod errors;
 mod flush;
@@ -36,7 +37,7 @@ pub use errors::{OpenWalError, WalError};
 pub use format::{HEADER, RECORDS, RecordKind, claim};
 pub use live::EntryId;
 pub(crate) use maintenance::{Retirement, WalHandle, end_log_in, segment_at};
-pub use open::{Options, SEGMENT_BYTES};
+pub use open::{DoubtfulEnd, Options, SEGMENT_BYTES};
 pub use read::{LogReader, StoredEntry};
 pub use recover::{LogDamage, Recovered, recover_bytes};
 pub(crate) use rewrite::{LogContents, rewrite};

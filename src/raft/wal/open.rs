@@ -37,6 +37,15 @@ impl Default for Options {
     }
 }
 
+/// What becomes of a last record that is either torn or damaged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DoubtfulEnd {
+    /// It is cut off like a torn one.
+    CutOff,
+    /// The log stays as it is, and does not open: [`OpenWalError::DoubtfulEnd`].
+    Refuse,
+}
+
 type Segments<F> = BTreeMap<u64, Arc<Segment<F>>>;
 
 /// The open segments, the recovered log, and the numbers of stale segments.
@@ -53,6 +62,15 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     /// # Errors
     /// A corrupt log is neither opened nor changed: see [`LogDamage`].
     pub async fn open(disk: D, options: Options) -> Result<Wal<R, D>, OpenWalError> {
+        Wal::open_with(disk, options, DoubtfulEnd::CutOff).await
+    }
+
+    /// [`open`](Wal::open) for a caller that can ask other servers.
+    pub async fn open_with(
+        disk: D,
+        options: Options,
+        doubtful_end: DoubtfulEnd,
+    ) -> Result<Wal<R, D>, OpenWalError> {
         disk.create_dir(DIR)
             .map_err(disk_error("creating its directory"))?;
         disk.sync_dir("")
@@ -62,6 +80,10 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
             replaced_files::read_manifest(&disk).map_err(disk_error("reading raft/replaced"))?;
         let last_kept = replaced.iter().filter_map(ReplacedLog::last_segment).max();
         let (mut segments, recovered, stale) = read_all(&disk, &options)?;
+        if recovered.is_doubtful && doubtful_end == DoubtfulEnd::Refuse {
+            return Err(OpenWalError::DoubtfulEnd);
+        }
+
         let spares = put_right(&disk, &mut segments, &recovered, stale).await?;
         let minimum = RECORDS + HEADER as u64;
         let (active, offset) = match recovered.end {

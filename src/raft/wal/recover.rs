@@ -9,13 +9,15 @@
 //!   acknowledged, and is wiped before the next write.
 //!
 //! So the recovered log is a prefix of what was written, and includes everything that was synced, also truncations. The
-//! one undetectable case is corruption of the very last synced batch after a power loss that has also dropped its mark.
+//! exception is corruption of the very last synced batch after a power loss that has also dropped its mark. Such a tail
+//! is reported as [doubtful](super::doubtful_end).
 //!
 //! Files can also be truncated or missing. Each records its original length, and notes that the log continues in the
 //! next one before anything there counts (`format.rs`). So a short file is corruption, and so is a missing or
 //! unreadable one after such a note. After a segment without the note, any file is an unused spare whose creation a
 //! power loss interrupted. Files from release 0.1.0 have neither note, so only their minimum length is known.
 
+use super::doubtful_end::is_doubtful;
 use super::durable_mark::DurableMark;
 use super::format::{
     HEADER, HeaderError, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name,
@@ -137,7 +139,9 @@ pub struct Recovered {
     pub unconfirmed: Option<RecordStart>,
     /// Whether there is a torn tail to wipe.
     pub torn: bool,
-    /// The indexes of the entries in the torn tail. They were never durable or acknowledged.
+    /// Whether that tail may instead be damaged, and so may have been acknowledged.
+    pub is_doubtful: bool,
+    /// The indexes of the entries in the torn tail.
     pub cut_off: Option<RangeInclusive<u64>>,
     /// Whether the last segment has a stale note that the log continues in the next.
     pub is_next_noted: bool,
@@ -185,6 +189,7 @@ pub struct LogScan {
     /// Where the expected record was missing.
     end: Option<RecordStart>,
     torn: bool,
+    is_doubtful: bool,
     beyond: Vec<TrailingSegment>,
 }
 
@@ -204,6 +209,7 @@ impl LogScan {
             unconfirmed: VecDeque::new(),
             end: None,
             torn: false,
+            is_doubtful: false,
             beyond: Vec::new(),
         }
     }
@@ -254,6 +260,7 @@ impl LogScan {
                 self.beyond.clear();
             }
             (Some(_), found) => {
+                self.is_doubtful |= is_doubtful(bytes, RECORDS as usize, self.next);
                 let has_no_records = self.search(&seal, records)? && found.is_none();
                 // A power loss can keep a segment's note and drop its records. As a spare it would
                 // claim a successor that may never be created.
@@ -335,6 +342,7 @@ impl LogScan {
         });
         let rest = bytes.get(offset..).unwrap_or_default();
         self.torn = used_length(rest) > 0;
+        self.is_doubtful = is_doubtful(bytes, offset, self.next);
         if self.torn {
             // The torn record may have been the next entry.
             if let Some((record, _)) =
@@ -426,6 +434,7 @@ impl LogScan {
             next,
             end,
             torn,
+            is_doubtful,
             cut_off,
             beyond,
             ..
@@ -437,6 +446,7 @@ impl LogScan {
             end,
             unconfirmed,
             torn,
+            is_doubtful,
             cut_off,
             is_next_noted,
             beyond,

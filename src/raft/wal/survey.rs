@@ -5,6 +5,7 @@
 //! entries. Otherwise the gap may have held a vote, or a truncation of the entries before it, and the survey claims
 //! only what holds either way.
 
+use super::doubtful_end::is_doubtful;
 use super::durable_mark::DurableMark;
 use super::format::{
     HEADER, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name, number_of,
@@ -36,6 +37,8 @@ pub(crate) struct LogSurvey {
     pub is_vote_lost: bool,
     /// Whether acknowledged entries after the last intact one may have been lost.
     pub is_end_lost: bool,
+    /// Whether a record follows that one which is either torn or damaged.
+    pub is_end_doubtful: bool,
     /// Where the damage is, for an operator.
     pub damage: Vec<String>,
     /// The highest numbers in use.
@@ -112,7 +115,19 @@ pub(crate) fn survey<D: Disk>(disk: &D) -> io::Result<LogSurvey> {
 
     let is_end_in_sight = previous
         .is_some_and(|last| marked <= Some(last.header.sequence) && is_end_of_log(last, &segments));
+    replay.log.is_end_doubtful = previous.is_some_and(|last| precedes_doubt(last, &segments));
     Ok(replay.finish(is_end_in_sight))
+}
+
+fn precedes_doubt(last: &SurveyedRecord, segments: &BTreeMap<u64, SurveyedSegment>) -> bool {
+    let places = [
+        (last.segment, last.end),
+        (last.segment + 1, RECORDS as usize),
+    ];
+    places.into_iter().any(|(number, offset)| {
+        let segment = segments.get(&number);
+        segment.is_some_and(|it| is_doubtful(&it.bytes, offset, last.header.sequence + 1))
+    })
 }
 
 /// Whether every place can be read where a record after `last` would be.
