@@ -1,9 +1,10 @@
-# Three servers, their DNS, and the sync of this cluster's Services: docs/operate/kubernetes.md.
+# Three secure servers, their DNS, and the sync of this cluster's Services: docs/operate/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: muster
 resources:
   - namespace.yaml
+  - network-policy.yaml
   - servers.yaml
   - sync.yaml
 configMapGenerator:

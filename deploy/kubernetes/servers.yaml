@@ -26,7 +26,7 @@ spec:
   selector:
     app.kubernetes.io/name: muster-server
   ports:
-    - {name: http, port: 8500}
+    - {name: https, port: 8501}
 ---
 # Without a leader no server is ready, but they still answer DNS.
 apiVersion: v1
@@ -100,6 +100,7 @@ spec:
           command:
             - /bin/muster
             - agent
+            - -secure
             - -node=$(POD_NAME)
             - -bind=$(POD_IP)
             - -client=127.0.0.1 $(POD_IP)
@@ -116,23 +117,23 @@ spec:
             - {name: rpc, containerPort: 8300}
             - {name: gossip-tcp, containerPort: 8301}
             - {name: gossip-udp, containerPort: 8301, protocol: UDP}
-            - {name: http, containerPort: 8500}
+            - {name: https, containerPort: 8501}
             - {name: dns-tcp, containerPort: 8600}
             - {name: dns-udp, containerPort: 8600, protocol: UDP}
           # A rolling update goes on only when the restarted server votes and has caught up.
           readinessProbe:
-            httpGet: {path: /v1/status/ready, port: http}
+            httpGet: {path: /v1/status/ready, port: https, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 2
           # The agent answers this by itself, without a leader or a token.
           livenessProbe:
-            httpGet: {path: /v1/catalog/datacenters, port: http}
+            httpGet: {path: /v1/catalog/datacenters, port: https, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           # A large state may take minutes to load.
           startupProbe:
-            httpGet: {path: /v1/catalog/datacenters, port: http}
+            httpGet: {path: /v1/catalog/datacenters, port: https, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 900
@@ -153,7 +154,7 @@ spec:
         - name: config
           configMap: {name: muster-server}
         - name: secrets
-          secret: {secretName: muster-server, optional: true}
+          secret: {secretName: muster-server}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -76,10 +76,15 @@ spec:
             - -deny-k8s-namespace=kube-public
           env:
             - name: CONSUL_HTTP_ADDR
-              value: muster:8500
+              value: https://muster:8501
+            - name: CONSUL_CACERT
+              value: /ca/ca.pem
+            # The servers' certificates do not name the Service.
+            - name: CONSUL_TLS_SERVER_NAME
+              value: server.dc1.consul
             - name: CONSUL_HTTP_TOKEN
               valueFrom:
-                secretKeyRef: {name: muster-sync, key: token, optional: true}
+                secretKeyRef: {name: muster-sync, key: token}
           resources:
             requests: {cpu: 50m, memory: 128Mi}
             limits: {memory: 1Gi}
@@ -88,3 +93,10 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+          volumeMounts:
+            - {name: ca, mountPath: /ca, readOnly: true}
+      volumes:
+        - name: ca
+          secret:
+            secretName: muster-sync
+            items: [{key: ca.pem, path: ca.pem}]

@@ -17,6 +17,7 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 API_ADDRESS, API_PORT = "10.96.0.1", 6443
+HTTPS_PORT = 8501
 ADMIN_TOKEN = "the-administrator"
 
 
@@ -68,8 +69,13 @@ def until(what, holds, seconds=90, interval=0.05):
 
 
 def ask(host, method, path, body=None, token="", port=8500, timeout=30):
-    """The status and the body of an agent's response."""
-    connection = http.client.HTTPConnection(host, port, timeout=timeout)
+    """The status and the body of an agent's response. Like a kubelet, it verifies no certificate."""
+    if port == HTTPS_PORT:
+        trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+        connection = http.client.HTTPSConnection(host, port, timeout=timeout, context=trusting)
+    else:
+        connection = http.client.HTTPConnection(host, port, timeout=timeout)
     try:
         connection.request(method, path, None if body is None else json.dumps(body), {"X-Consul-Token": token})
         response = connection.getresponse()

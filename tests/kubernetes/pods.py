@@ -8,7 +8,7 @@ import re
 import shutil
 import signal
 
-from control_plane import API_ADDRESS, API_PORT, ask, sh, spawn
+from control_plane import API_ADDRESS, API_PORT, HTTPS_PORT, ask, sh, spawn
 
 GATEWAY = "10.244.0.1"
 SERVICE_ACCOUNT = "var/run/secrets/kubernetes.io/serviceaccount"
@@ -95,6 +95,9 @@ class Pod:
             files = self.plane.read("configmap", volume["configMap"]["name"])["data"]
         elif "secret" in volume:
             files = self.secret(volume["secret"]["secretName"])
+            assert files or volume["secret"].get("optional"), f"{self.name} waits for its Secret"
+            if "items" in volume["secret"]:
+                files = {it["path"]: files[it["key"]] for it in volume["secret"]["items"]}
         else:
             # A claimed volume belongs to root, and its group may write.
             files = {}
@@ -144,6 +147,7 @@ class Pod:
             return True
         settings = self.container[probe]
         port = next(it["containerPort"] for it in self.container["ports"] if it["name"] == settings["httpGet"]["port"])
+        assert (settings["httpGet"]["scheme"] == "HTTPS") == (port == HTTPS_PORT)
         try:
             status, _ = ask(self.address, "GET", settings["httpGet"]["path"], port=port, timeout=settings["timeoutSeconds"])
         except OSError:

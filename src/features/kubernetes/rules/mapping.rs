@@ -8,6 +8,9 @@ use muster_model::{NamedPort, is_reserved_key, quote};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::sync::Arc;
 
+/// The service that lists the servers.
+const SERVERS_SERVICE: &str = "consul";
+
 /// Each instance repeats its Service's annotations.
 const MAX_ANNOTATION_BYTES: usize = 4_096;
 const MAX_META_ANNOTATIONS: usize = 64;
@@ -219,8 +222,18 @@ impl ServiceMapping {
             false => format!("{}{}", options.prefix, name.name),
         };
 
+        // Clients and the zone's NS records find the servers by that name.
+        let catalog_name = annotations.name().unwrap_or(usual_name);
+        if catalog_name.eq_ignore_ascii_case(SERVERS_SERVICE) {
+            annotations.problems.push(format!(
+                "it is not synced, because {} is the servers' own name: annotate it with another service-name",
+                quote(&catalog_name)
+            ));
+            return None;
+        }
+
         let mut shared = InstanceFields {
-            service: annotations.name().unwrap_or(usual_name),
+            service: catalog_name,
             tags: [vec![options.tag.clone()], annotations.tags()].concat(),
             weights: annotations.weights(&source),
             ..InstanceFields::default()

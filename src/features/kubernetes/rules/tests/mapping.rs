@@ -166,6 +166,16 @@ fn a_bad_annotation_is_reported_once_and_counts_as_absent() {
 }
 
 #[test]
+fn nothing_is_published_under_the_servers_name() {
+    let mut world = World::synced();
+    world.put(Services, cluster_ip("web", &[("service-name", "Consul")]));
+    world.pass(1_000);
+
+    assert!(world.rows.is_empty());
+    assert!(matches!(&world.problems[..], [one] if one.contains("the servers' own name")));
+}
+
+#[test]
 fn a_weight_and_a_port_number_apply_to_an_external_address() {
     let spec = json!({"ports": [{"name": "default", "port": 80}], "externalIPs": ["192.0.2.9"]});
     let annotations = [
