@@ -4,6 +4,7 @@
 //! that, across failures of containers, Docker and the agent.
 
 mod checks;
+mod credentials;
 mod machine;
 mod options;
 mod plan;

@@ -3,6 +3,7 @@
 use super::checks::{
     CheckSubject, docker_check, docker_says, failed_check, move_check, needs_tcp, own_check,
 };
+use super::credentials::is_credential;
 use super::reach::{ContainerPort, ContainerSite, joined};
 use super::tags::forced_tags;
 use super::variables::{ServiceVariables, split_tags};
@@ -206,6 +207,14 @@ fn metadata(
     const MAX_SERVICES: usize = 61;
     let mut meta = BTreeMap::new();
     for (key, variable) in variables.attributes() {
+        if !variable.is_label && is_credential(key, &variable.value) {
+            problems.push(format!(
+                "{} is left out: it looks like a credential, which only a label publishes",
+                variable.name
+            ));
+            continue;
+        }
+
         match fault_of_pair(key, &variable.value) {
             None if meta.len() < MAX_SERVICES => {
                 drop(meta.insert(key.to_owned(), variable.value.clone()))

@@ -17,6 +17,8 @@ pub(super) struct ServiceVariable {
     pub value: String,
     /// Whether it is for this port alone.
     is_of_port: bool,
+    /// Whether it is a label. Those are meant to be read, while the environment also holds credentials.
+    pub is_label: bool,
 }
 
 impl ServiceVariables {
@@ -34,7 +36,8 @@ impl ServiceVariables {
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
         let mut variables: BTreeMap<String, ServiceVariable> = BTreeMap::new();
-        for (name, value) in env.chain(labels) {
+        let env = env.map(|pair| (pair, false));
+        for ((name, value), is_label) in env.chain(labels.map(|pair| (pair, true))) {
             let Some(rest) = name.strip_prefix(PREFIX) else {
                 continue;
             };
@@ -51,6 +54,7 @@ impl ServiceVariables {
                         name: name.to_owned(),
                         value: value.to_owned(),
                         is_of_port,
+                        is_label,
                     },
                 );
             }
@@ -75,12 +79,13 @@ impl ServiceVariables {
         self.0.get("name").is_some_and(|name| name.is_of_port)
     }
 
-    /// The unrecognized variables, which become metadata.
+    /// The variables that may become metadata. A check's command or URL may hold a credential.
     pub fn attributes(&self) -> impl Iterator<Item = (&str, &ServiceVariable)> {
         let others = self
             .0
             .iter()
-            .filter(|(key, _)| !matches!(key.as_str(), "id" | "ignore" | "name" | "tags"));
+            .filter(|(key, _)| !matches!(key.as_str(), "id" | "ignore" | "name" | "tags"))
+            .filter(|(key, _)| !key.starts_with("check_"));
         others.map(|(key, variable)| (key.as_str(), variable))
     }
 }

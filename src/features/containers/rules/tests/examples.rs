@@ -103,3 +103,23 @@ fn labels_define_metadata_too() {
     assert_eq!(shown(&found), [DB]);
     assert_eq!(attributes(&found[0]), [("region", "us2")]);
 }
+
+#[test]
+fn neither_a_check_nor_a_credential_of_the_environment_becomes_metadata() {
+    let env = [
+        "SERVICE_CHECK_CMD=redis-cli -a hunter2 ping",
+        "SERVICE_PASSWORD=hunter2",
+        "SERVICE_UPSTREAM=redis://:hunter2@db",
+        "SERVICE_REGION=us2",
+    ];
+    let labels = json!({"SERVICE_KEY": "public", "SERVICE_CHECK_SCRIPT": "probe hunter2"});
+    let redis = container("redis.0", "progrium/redis", &[("6379/tcp", 10_000)], &env);
+    let found = services(with(redis, "/Config/Labels", labels), &options());
+
+    let meta = &found[0].definition.spec.meta;
+    assert!(!format!("{meta:?}").contains("hunter2"), "{meta:?}");
+    assert_eq!([&meta["key"], &meta["region"]], ["public", "us2"]);
+    for name in ["SERVICE_PASSWORD", "SERVICE_UPSTREAM"] {
+        assert!(meta["docker-problem"].contains(name), "{meta:?}");
+    }
+}
