@@ -389,7 +389,7 @@ pub const ALL: &[Planted] = &[
         .about("without a leader, agents serve the instances of nodes that gossip has declared dead"),
     planted("restore-revives-nodes", "changes", &["Q7-state-by-the-model"], 100)
         .about("a restore makes a node healthy that has died or left since the backup"),
-    planted("status-of-two-owners", "agents", &["C14-agents-by-the-model", "M1-no-panic"], 0)
+    planted("status-of-two-owners", "agents", &["C14-agents-by-the-model", "M1-no-panic"], 6)
         .about("a check that is registered again starts from a status that a queued result has changed since"),
     planted("stale-after-detour", "first-year", &["K3-stale-order"], 0)
         .about("a restarted server answers stale reads from its own state before that has reached what it has relayed"),

@@ -5,6 +5,7 @@ mod definitions;
 mod observe;
 mod operations;
 mod redeploy;
+mod repoint;
 mod targets;
 
 use crate::harness::real_agent::TOKEN;
@@ -112,6 +113,7 @@ async fn simulate() -> Result<u64, String> {
     operator.persist_token(AGENTS[1]).await?;
     operator.restart(AGENTS[1]).await?;
     operator.redeploy(AGENTS[2]).await?;
+    operator.repoint_alias(AGENTS[2]).await?;
     observe::outputs(AGENTS[1]).await.map(|()| ROUNDS)
 }
 

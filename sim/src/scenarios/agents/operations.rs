@@ -264,7 +264,7 @@ impl AgentOperator {
         .check(&responses)
     }
 
-    async fn put(
+    pub(super) async fn put(
         &mut self,
         host: HostId,
         path: &str,
