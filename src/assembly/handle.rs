@@ -24,6 +24,7 @@ use muster_agent::support::changes_under_way::ChangesUnderWay;
 use muster_agent::support::connection_room::ConnectionRoom;
 use muster_agent::support::hooks::AgentHooks;
 use muster_agent::support::lifecycle::{AgentPhase, Lifecycle};
+use muster_agent::support::source_filter::SourceFilter;
 use muster_agent::support::start_error::StartError;
 use muster_config::Config;
 use muster_explain::{CrashLog, ExplainState};
@@ -111,6 +112,8 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub rpc_served: Arc<rpc::Counters>,
     /// In-flight writes forwarded by other agents.
     pub changes: ChangesUnderWay,
+    /// Who may connect to the RPC port without a certificate.
+    pub rpc_sources: SourceFilter,
     /// The status that this server announces to RPC clients.
     pub status: watch::Sender<ServerStatus>,
     /// Ends when the status is [`ServerStatus::Closing`].

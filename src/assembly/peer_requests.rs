@@ -66,6 +66,12 @@ impl<R: Runtime> Handler for Agent<R> {
         servers.iter().any(|server| server.addr.ip() == address)
     }
 
+    fn check_source(&self, source: IpAddr) -> Result<(), String> {
+        let mut pools = std::iter::once(self.lan()).chain(self.wan());
+        let is_member = |ip| pools.any(|pool| pool.member_list().has_address(ip));
+        self.0.rpc_sources.check(source, is_member, R::now)
+    }
+
     fn status(&self) -> watch::Receiver<ServerStatus> {
         self.0.status.subscribe()
     }

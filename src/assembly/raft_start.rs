@@ -10,19 +10,20 @@ use muster_agent::discover::{addresses_of, hosts_of};
 use muster_agent::gossip::remembered_members;
 use muster_agent::support::directory::Directory;
 use muster_agent::support::hooks::AgentHooks;
+use muster_agent::support::source_filter::SourceFilter;
 use muster_agent::support::start_error::StartError;
 use muster_agent::support::start_wait::{RemoteStep, StartWait};
 use muster_agent::wire::{self, AgentResponse, Refusal};
 use muster_config::{Config, JoinEntry};
 use muster_model::{IncidentKind, NodeId};
-use muster_raft::wal::{OpenWalError, Options, Wal, WalStorage};
+use muster_raft::wal::{DoubtfulEnd, OpenWalError, Options, Wal, WalStorage};
 use muster_raft::{
     self as raft, LogRebuild, Observer, OpenError, Raft, RebuildError, RpcPeers, Safeguards,
 };
 use muster_rpc::{self as rpc, Caller, Handler, Method, PeerRole, ServerStatus};
 use muster_runtime::{Disk, Executor, Incidents, Runtime, watch};
 use muster_tls::AgentTls;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -69,8 +70,10 @@ impl<R: Runtime> RaftStart<'_, R> {
         }
 
         let mut rebuilds = 0;
+        let mut doubtful_end = DoubtfulEnd::Refuse;
         loop {
-            let error = match self.try_open(disk.clone(), observer.clone()).await {
+            let opening = self.try_open(disk.clone(), observer.clone(), doubtful_end);
+            let error = match opening.await {
                 Ok(raft) => return Ok((Some(raft), listeners)),
                 Err(error) => error,
             };
@@ -80,6 +83,7 @@ impl<R: Runtime> RaftStart<'_, R> {
                     self.incidents.record(IncidentKind::LogDamaged, damage);
                 }
                 StartError::Raft(OpenError::SnapshotMissing { .. }) => {}
+                StartError::Wal(OpenWalError::DoubtfulEnd) => doubtful_end = DoubtfulEnd::CutOff,
                 _ => return Err(error),
             }
 
@@ -87,8 +91,12 @@ impl<R: Runtime> RaftStart<'_, R> {
             let listener = listen_for_rpc::<R>(self.config).await?;
             let rebuild = Box::pin(self.rebuild(disk.clone(), listener));
             if let Err(why) = self.wait.during(RemoteStep::Repair, rebuild).await {
-                tracing::warn!("the damage cannot be repaired: {why}");
-                return Err(error);
+                if matches!(error, StartError::Wal(OpenWalError::DoubtfulEnd)) {
+                    tracing::warn!("the log's last record passes for a torn write: {why}");
+                } else {
+                    tracing::warn!("the damage cannot be repaired: {why}");
+                    return Err(error);
+                }
             }
             listeners = Listeners::open(self.config).await?;
             rebuilds += 1;
@@ -99,9 +107,10 @@ impl<R: Runtime> RaftStart<'_, R> {
         &self,
         disk: R::Disk,
         observer: Option<Arc<dyn Observer>>,
+        doubtful_end: DoubtfulEnd,
     ) -> Result<Raft<R>, StartError> {
         // Their tasks stay on the executor that opens them.
-        let opening = Wal::<R>::open(disk.clone(), Options::default());
+        let opening = Wal::<R>::open_with(disk.clone(), Options::default(), doubtful_end);
         let log = WalStorage::new(R::run_on(Executor::Control, opening).await?);
         let wal = log.handle();
         let setup = raft::LogSetup {
@@ -163,8 +172,11 @@ impl<R: Runtime> RaftStart<'_, R> {
             LogRebuild::<R>::open(self.id, disk, self.peers(), self.incidents.clone()).await?,
         );
         let (announce, status) = watch::channel(ServerStatus::CutOff);
+        let members = remembered_members(self.data_dir, LAN_MEMBERS);
         let handler = RebuildingServer {
             rebuild: rebuild.clone(),
+            sources: SourceFilter::of_rpc(self.config).into(),
+            members: members.values().map(SocketAddr::ip).collect(),
             status,
         };
 
@@ -229,6 +241,9 @@ impl<R: Runtime> RaftStart<'_, R> {
 #[derive(Clone)]
 struct RebuildingServer<R: Runtime> {
     rebuild: Arc<LogRebuild<R>>,
+    sources: Arc<SourceFilter>,
+    /// Those from before the restart.
+    members: Arc<[IpAddr]>,
     status: watch::Receiver<ServerStatus>,
 }
 
@@ -244,6 +259,11 @@ impl<R: Runtime> Handler for RebuildingServer<R> {
             ),
             _ => Err("this server is rebuilding its log".to_owned()),
         }
+    }
+
+    fn check_source(&self, source: IpAddr) -> Result<(), String> {
+        let is_member = |ip| self.members.contains(&ip);
+        self.sources.check(source, is_member, R::now)
     }
 
     fn status(&self) -> watch::Receiver<ServerStatus> {

@@ -36,6 +36,7 @@ use muster_agent::support::directory::Directory;
 use muster_agent::support::hooks::AgentHooks;
 use muster_agent::support::lifecycle::Lifecycle;
 use muster_agent::support::pending_responses::max_received_reply_bytes;
+use muster_agent::support::source_filter::SourceFilter;
 use muster_agent::support::start_error::{StartError, check_scripts};
 use muster_agent::support::start_wait::{RemoteStep, StartWait};
 use muster_agent::wire::PoolKind;
@@ -240,6 +241,7 @@ async fn assemble<R: Runtime>(
         http: OnceLock::new(),
         http_settings: settings.live.clone(),
         rpc_limits: rpc_limits::<R>(&config).into(),
+        rpc_sources: SourceFilter::of_rpc(&config),
         config,
         node_id,
         lifecycle,
@@ -675,6 +677,7 @@ async fn start_gossip<R: Runtime>(
         memory: Some((disk.clone(), memory.to_owned())),
         public: None,
         rejoin_after_leave,
+        sources: SourceFilter::of_lan(config).into(),
         encryption: encryption.into(),
     };
     let bind = config.listen.serf_lan;
@@ -735,6 +738,7 @@ async fn start_wan<R: Runtime>(
 
     let mut wan = setup(wan_name(config)?, bind, keys);
     wan.advertise = SocketAddr::new(config.advertise_addr_wan, bind.port());
+    wan.sources = SourceFilter::of_wan(config).into();
     (wan.datacenter, wan.tuning) = (None, config.gossip_wan.clone());
     (wan.public, wan.reconnect_timeout) = (Some(public), config.federation.reconnect_timeout);
     let refused = |source| StartError::Port {

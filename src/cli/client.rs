@@ -198,14 +198,14 @@ impl<'a> Client<'a> {
         path: &str,
         query: QueryParams,
         file: FileBody,
-    ) -> Result<(), String> {
+    ) -> Result<HttpResponse, String> {
         let request = self.request("PUT", path, query, Vec::new());
         let response = self
             .env
             .upload(&self.endpoint, request, file)
             .map_err(|error| self.unreachable(&error))?;
         if response.status == 200 {
-            Ok(())
+            Ok(response)
         } else {
             Err(unexpected(&response))
         }

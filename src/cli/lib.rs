@@ -208,7 +208,7 @@ fn serve(config: Config, args: &Args) -> ExitCode {
                 );
             }
 
-            outputs.print(&identity::founding_notice(
+            outputs.print(&identity::announce_founding(
                 agent.config(),
                 agent.invitations(),
                 &ThisProcess,

@@ -100,6 +100,8 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         federation,
         advertise_addr: addresses.advertise,
         advertise_addr_wan: addresses.advertise_wan,
+        near_networks: near_networks(reader),
+        host_name: reader.host.name.clone(),
         tagged_addresses,
         retry_join: cluster::join_addresses(reader, "retry_join"),
         retry_interval: reader.span(
@@ -398,4 +400,15 @@ fn log_level(reader: &mut SettingsReader<'_>) -> String {
             "info".to_owned()
         }
     }
+}
+
+fn near_networks(reader: &SettingsReader<'_>) -> Vec<crate::Network> {
+    let keys = [
+        "retry_join",
+        "start_join",
+        "retry_join_wan",
+        "start_join_wan",
+    ];
+    let entries = keys.into_iter().flat_map(|key| reader.settings.texts(key));
+    crate::network::near_networks(reader.host, entries)
 }

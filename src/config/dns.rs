@@ -24,6 +24,7 @@ pub(super) fn dns(reader: &mut SettingsReader<'_>) -> DnsTuning {
         alt_domain: domain(reader, "alt_domain"),
         recursors,
         unresolved_recursors,
+        allow_recursion_from: super::tuning::networks(reader, "dns_config.allow_recursion_from"),
         recursor_strategy: strategy(reader),
         recursor_timeout: reader.span(
             "dns_config.recursor_timeout",

@@ -97,7 +97,7 @@ impl Host {
     }
 }
 
-fn is_private_v4(ip: Ipv4Addr) -> bool {
+pub(super) fn is_private_v4(ip: Ipv4Addr) -> bool {
     ip.is_private() || (ip.octets()[0] == 100 && ip.octets()[1] & 0xc0 == 64)
 }
 

@@ -72,7 +72,7 @@ pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
 pub use log::{LogFileSettings, LogOutputSettings, SyslogSettings};
 pub use nearest::nearest;
 pub use nearest::nearest_by_words;
-pub use network::Network;
+pub use network::{Network, is_private};
 pub use proxy::{ListenAddress, ProxyProblem, ProxyProtocol, ProxySettings};
 pub use registration::{CheckTuning, ScriptChecks, runs_programs};
 pub use request_limits::{RequestLimitMode, RequestLimits, RequestRate};
@@ -130,6 +130,10 @@ pub struct Config {
     pub advertise_addr: IpAddr,
     /// `advertise_addr_wan`: the address advertised to other datacenters.
     pub advertise_addr_wan: IpAddr,
+    /// The public networks that count as private: the host's own subnets, and the join addresses.
+    pub near_networks: Vec<Network>,
+    /// The hostname.
+    pub host_name: String,
     /// `tagged_addresses`: further addresses of the node in the catalog.
     pub tagged_addresses: BTreeMap<String, String>,
     /// `retry_join`: the texts of valid [`JoinEntry`] values, retried until a join succeeds. They may hold credentials.
@@ -407,7 +411,7 @@ pub struct HttpTuning {
     pub response_headers: BTreeMap<String, String>,
     /// `allow_write_http_from`: networks that may write, as `(address, prefix length)`; empty is everyone.
     pub allow_write_http_from: Vec<(IpAddr, u8)>,
-    /// `allowed_hosts` (not in Consul), in lower case: names that a browser may give in `Host`; empty is all.
+    /// `allowed_hosts` (not in Consul), in lower case: public names that a browser may give in `Host`.
     pub allowed_hosts: Vec<String>,
     /// `max_header_bytes`.
     pub max_header_bytes: usize,
@@ -426,6 +430,8 @@ pub struct DnsTuning {
     pub alt_domain: Option<String>,
     /// `recursors`: distinct upstream servers for names outside the zone, in order.
     pub recursors: Vec<SocketAddr>,
+    /// `allow_recursion_from` (not in Consul): the public networks whose queries go to the recursors.
+    pub allow_recursion_from: Vec<Network>,
     /// The host names in `recursors` that [`Host::resolved`] lacks.
     pub unresolved_recursors: Vec<String>,
     /// `dns_config.recursor_strategy`.

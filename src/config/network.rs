@@ -1,6 +1,35 @@
 //! Networks written as `address/prefix length` (RFC 4632, RFC 4291).
 
-use std::net::IpAddr;
+use super::Host;
+use super::host::is_private_v4;
+use std::net::{IpAddr, SocketAddr};
+
+/// Whether the internet does not route `ip`: loopback, link-local, private and shared address space.
+pub fn is_private(ip: IpAddr) -> bool {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => is_private_v4(ip) || ip.is_loopback() || ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local(),
+    }
+}
+
+/// The public networks that count as private: the host's own subnets, and the IP addresses among `join_entries`.
+pub(super) fn near_networks<'a>(
+    host: &Host,
+    join_entries: impl Iterator<Item = &'a String>,
+) -> Vec<Network> {
+    // A tunnel may claim the whole internet as its subnet.
+    let subnets = host.addresses.iter().filter(|it| it.prefix >= 8);
+    let subnets = subnets.map(|it| (it.ip, it.prefix));
+
+    let joined = join_entries.filter_map(|entry| {
+        let with_port = entry.parse::<SocketAddr>().map(|addr| addr.ip());
+        let ip = with_port.or_else(|_| entry.trim_matches(['[', ']']).parse());
+        ip.ok().map(|ip| (ip, if ip.is_ipv4() { 32 } else { 128 }))
+    });
+
+    let public = subnets.chain(joined).filter(|(ip, _)| !is_private(*ip));
+    public.map(|(ip, length)| Network { ip, length }).collect()
+}
 
 /// An IP network in CIDR notation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +60,7 @@ impl Network {
     }
 
     /// Whether the network contains `ip`.
-    pub(super) fn holds(&self, ip: IpAddr) -> bool {
+    pub fn holds(&self, ip: IpAddr) -> bool {
         let differing = match (self.ip, ip) {
             (IpAddr::V4(a), IpAddr::V4(b)) => u128::from(u32::from(a) ^ u32::from(b)) << 96,
             (IpAddr::V6(a), IpAddr::V6(b)) => u128::from(a) ^ u128::from(b),

@@ -51,7 +51,7 @@ pub(super) fn gossip_wan(reader: &mut SettingsReader<'_>) -> GossipTuning {
     }
 }
 
-fn networks(reader: &mut SettingsReader<'_>, key: &str) -> Vec<Network> {
+pub(super) fn networks(reader: &mut SettingsReader<'_>, key: &str) -> Vec<Network> {
     let parse = |text: &String| {
         Network::parse(text.trim()).ok_or_else(|| {
             Problem::value(

@@ -8,6 +8,7 @@ use super::member::{Member, MemberStatus};
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use muster_model::{NodeId, NodeName};
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 /// All members of a pool at one moment, including the local node.
@@ -92,6 +93,12 @@ impl MemberList {
     /// How many members are alive.
     pub fn alive_count(&self) -> usize {
         self.alive
+    }
+
+    /// Whether a member that has not left advertises `ip`. It visits them all.
+    pub fn has_address(&self, ip: IpAddr) -> bool {
+        let mut members = self.by_name.values();
+        members.any(|it| it.profile.addr.ip() == ip && it.status != MemberStatus::Left)
     }
 
     /// All members, sorted by name. The first call on each version copies them.

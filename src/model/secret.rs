@@ -1,6 +1,6 @@
 //! ACL token secrets, and the identity of a caller.
 
-use super::sha256;
+use super::{MaskedUrl, sha256};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cmp::Ordering;
 use std::fmt;
@@ -45,8 +45,7 @@ impl Secret {
     }
 }
 
-/// Redacts an address for messages: removes the password of `user:password@host` or `password=`, and the credentials
-/// after `provider=aws`.
+/// Redacts an address for messages: a [URL](MaskedUrl), a list with `password=`, or what follows `provider=aws`.
 pub fn without_credentials(address: &str) -> String {
     if let Some(provider) = address
         .split([' ', '"'])
@@ -55,18 +54,13 @@ pub fn without_credentials(address: &str) -> String {
         let quote = if address.starts_with('"') { "\"" } else { "" };
         return format!("{quote}{provider} ...{quote}");
     }
-    if let Some((before, _)) = address.split_once("password=") {
-        return format!("{before}password=***");
+    if let Some((before, _)) = address
+        .split_once("password=")
+        .filter(|(it, _)| !it.contains('?'))
+    {
+        return format!("{}password=***", MaskedUrl(before));
     }
-    let user = address.find("://").map_or(0, |scheme| scheme + 3);
-    match (address[user..].find(':'), address[user..].rfind('@')) {
-        (Some(password), Some(host)) if password < host => format!(
-            "{}:***{}",
-            &address[..user + password],
-            &address[user + host..]
-        ),
-        _ => address.to_owned(),
-    }
+    MaskedUrl(address).to_string()
 }
 
 impl PartialEq for Secret {

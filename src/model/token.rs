@@ -6,6 +6,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The flags that mark a key as part of a semaphore, as in Consul's clients.
+pub const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
+
 /// A fencing token: a lock holder presents it so that a resource can verify that the lock is still held (Chubby's
 /// sequencer, section 2.4 of the paper).
 ///

@@ -113,6 +113,11 @@ pub trait Handler: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Refuses a connection from `source`, where no certificate will identify the caller. Default: allows all.
+    fn check_source(&self, _source: IpAddr) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Watches this server's status. Default: always serving.
     fn status(&self) -> watch::Receiver<ServerStatus> {
         watch::channel(ServerStatus::Serving).1

@@ -198,6 +198,12 @@ fn admit<R: Runtime, H: Handler>(
     peer: SocketAddr,
     tasks: &mut Tasks<R>,
 ) {
+    if !side.tls.refuses_plaintext()
+        && let Err(why) = side.handler.check_source(peer.ip())
+    {
+        return turn_away(&side.tls, stream, why);
+    }
+
     let Some(place) = ConnectionSlot::take(side, peer.ip()) else {
         count(&side.counters.over_limit);
         return turn_away(

@@ -329,6 +329,8 @@ pub enum Reply {
     Created(Key),
     /// The auth method or binding rule as it was written, or the token of a login.
     Auth(AuthRow),
+    /// A restore is complete, and has changed the cluster's own ACLs.
+    Restored(Box<crate::acl::AclRestoreReport>),
     /// Rejected because of a token. The leader turns it into the request's error, so it is never sent.
     #[serde(skip)]
     Denied(muster_acl::Denial),
@@ -353,9 +355,12 @@ impl Reply {
     /// The error message, if the command was rejected.
     pub fn settled(self) -> Result<bool, String> {
         match self {
-            Reply::Done | Reply::Locked(_) | Reply::Acl(_) | Reply::Auth(_) | Reply::Created(_) => {
-                Ok(true)
-            }
+            Reply::Done
+            | Reply::Locked(_)
+            | Reply::Acl(_)
+            | Reply::Auth(_)
+            | Reply::Created(_)
+            | Reply::Restored(_) => Ok(true),
             Reply::Took(took) => Ok(took),
             Reply::Refused(text) | Reply::LockLost(text) => Err(text),
             Reply::Denied(denial) => Err(denial.to_string()),

@@ -49,7 +49,7 @@ pub use command::{
 };
 use muster_model::Touched;
 pub use queries::QueryCommand;
-pub use restore::RestoreCommand;
+pub use restore::{RestoreCommand, RestoreOptions};
 pub use rows::{CatalogRows, NodeRows, StateRows, WithIndexes};
 pub use sessions::SessionCommand;
 pub use snapshot::batches;
@@ -201,7 +201,7 @@ impl State {
                 coordinates::set(self, index, text, &mut touched);
                 Reply::Done
             }
-            Command::Restore(command) => self.restore(log, stamped.at, command, &mut touched),
+            Command::Restore(command) => self.restore(log, stamped, command, &mut touched),
             Command::Query(command) => queries::apply(self, index, command, &mut touched),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(at, command, &mut touched),
             Command::Identity(command) => identity::apply(self, at, command, &mut touched),

@@ -5,7 +5,7 @@
 
 use super::acl::{AclCommand, AclRow, AclRowId, AclTables, AuthRow};
 use super::nodes::NodeSpec;
-use super::restore::ReplacementKind;
+use super::restore::{ReplacementKind, RestoreRequest};
 use super::{
     AppliedAt, CatalogCommand, Command, QueryCommand, State, TxnOp, catalog, queries, sessions,
 };
@@ -471,7 +471,10 @@ impl State {
         self.replace(
             log,
             at.at,
-            restore,
+            RestoreRequest {
+                id: restore,
+                author: None,
+            },
             merged,
             ReplacementKind::Verbatim,
             touched,

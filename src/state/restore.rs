@@ -6,15 +6,20 @@
 //! reached since, which only the clock can bound.
 
 mod health;
+mod id;
 mod locks;
+mod tokens;
+
+pub use id::RestoreOptions;
 
 use super::journal::JournalEvent;
 use super::snapshot::Loader;
-use super::{AppliedAt, Reply, State, identity};
+use super::{AppliedAt, Reply, Stamped, State, identity};
+use crate::acl::AclRestoreReport;
 use bytes::Bytes;
 use muster_model::codec::optional_fields;
 use muster_model::simulation::is_planted;
-use muster_model::{FormatLevel, Index, Timestamp, Touched, if_planted, octets};
+use muster_model::{AclId, FormatLevel, Index, Timestamp, Touched, if_planted, octets};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -28,12 +33,10 @@ const NANOS_PER_INDEX: u64 = 40_000;
 /// It leaves room below 10^14, beyond which Lua's JSON loses digits.
 const MAX_CLOCK_INDEX: Index = 90_000_000_000_000;
 
-/// The last bits of the ID of a restore of Consul's snapshot. Every release gives any other restore an odd ID.
-const IMPORT_SUFFIX: u16 = 0xc0c0;
-
 const SUPERSEDED: &str = "another restore began meanwhile, or this one was given up";
 
-/// One idempotent step of a restore, which is identified by a random ID. Returns [`Reply::Took`].
+/// One idempotent step of a restore, which is identified by [an ID](RestoreOptions::id). Returns [`Reply::Took`], or
+/// at last [`Reply::Restored`] if there is something to report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreCommand {
     /// Starts a restore, discarding any other in progress.
@@ -65,15 +68,12 @@ pub enum RestoreCommand {
     },
 }
 
-impl RestoreCommand {
-    /// The ID of a new restore, which also tells whether it imports a snapshot of Consul.
-    pub fn new_id(random: u128, is_import: bool) -> u128 {
-        if is_import {
-            random << u16::BITS | u128::from(IMPORT_SUFFIX)
-        } else {
-            random | 1
-        }
-    }
+/// A restore whose last step is being applied.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RestoreRequest {
+    pub(super) id: u128,
+    /// The accessor of the operator's token.
+    pub(super) author: Option<AclId>,
 }
 
 /// What a state records about its origin and about past restores.
@@ -97,6 +97,10 @@ optional_fields! {
         2 => has_default_budget: bool,
         /// The index of a new cluster's first restore, or 0. Older fencing tokens are another cluster's.
         3 => min_token_index: Index,
+        /// The first of the indexes that only the source of the ACL tables can have had: see [`tokens`].
+        4 => skipped_from: Index,
+        /// The index after the last of them.
+        5 => skipped_to: Index,
     }
 }
 
@@ -190,10 +194,11 @@ impl State {
     pub(super) fn restore(
         &mut self,
         log: Index,
-        at: Timestamp,
+        stamped: &Stamped,
         command: &RestoreCommand,
         touched: &mut Touched,
     ) -> Reply {
+        let at = stamped.at;
         match command {
             RestoreCommand::Begin { restore, bytes } => {
                 if self.lineage.last != *restore
@@ -220,7 +225,11 @@ impl State {
                 self.take_staged(*restore)
                     .map_or_else(Reply::Refused, |state| {
                         let kind = self.kind_of_restore(*restore);
-                        self.replace(log, at, *restore, state, kind, touched)
+                        let request = RestoreRequest {
+                            id: *restore,
+                            author: stamped.optional.author,
+                        };
+                        self.replace(log, at, request, state, kind, touched)
                     })
             }
             RestoreCommand::Forget { restore } => Reply::Took(
@@ -236,7 +245,7 @@ impl State {
             ReplacementKind::Verbatim
         } else if locks::may_have_had_locks(self) {
             ReplacementKind::InPlace
-        } else if restore as u16 == IMPORT_SUFFIX {
+        } else if RestoreOptions::of(restore).is_some_and(|it| it.is_import) {
             ReplacementKind::Import
         } else {
             ReplacementKind::NewCluster
@@ -297,7 +306,7 @@ impl State {
         &mut self,
         log: Index,
         now: Timestamp,
-        restore: u128,
+        request: RestoreRequest,
         mut state: State,
         kind: ReplacementKind,
         touched: &mut Touched,
@@ -322,14 +331,20 @@ impl State {
             ReplacementKind::InPlace => self.kv.min_token_index,
             _ => 0,
         };
+        let (report, skipped) = match is_clocked {
+            true => tokens::carry_over(self, &mut state, request, (at, now)),
+            false => Default::default(),
+        };
         state.set_lineage(Lineage {
             ahead: at - log,
             restored_at: at,
-            last: restore,
+            last: request.id,
             optional: LineageFields {
                 is_in_place: renews_tokens,
                 has_default_budget: self.has_default_budget(),
                 min_token_index,
+                skipped_from: skipped.start,
+                skipped_to: skipped.end,
             },
         });
 
@@ -360,6 +375,11 @@ impl State {
 
         *self = state;
         touched.add_everything();
+
+        let reads_reports = RestoreOptions::of(request.id).is_some();
+        if reads_reports && report != AclRestoreReport::default() {
+            return Reply::Restored(Box::new(report));
+        }
         Reply::Took(true)
     }
 }

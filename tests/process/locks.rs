@@ -81,7 +81,7 @@ impl Court {
     /// Like `worker`, with another TTL, running `step` after each line.
     fn worker_with(&self, name: &str, ttl: Duration, step: &str) -> Worker {
         let line = format!(
-            "trap 'echo {name} told >> $J; exit' TERM; while true; do echo {name} works >> $J; {step}; done"
+            "trap 'echo {name} told >> $J; exit 0' TERM; while true; do echo {name} works >> $J; {step}; done"
         );
         let (ttl, delay) = (
             format!("-ttl={}s", ttl.as_secs()),
@@ -642,7 +642,7 @@ fn what_ends_a_lock_is_in_its_exit_code() {
 #[test]
 fn a_command_whose_lock_is_taken_away_is_ended_and_its_token_is_worth_nothing() {
     let court = Court::sitting("token");
-    let line = "trap 'echo told >> $J; exit' TERM; echo $MUSTER_LOCK_TOKEN >> $J; while true; do sleep 0.02; done";
+    let line = "trap 'echo told >> $J; exit 0' TERM; echo $MUSTER_LOCK_TOKEN >> $J; while true; do sleep 0.02; done";
     let process = court.lock(&[], line).spawn().expect("it runs");
     let holder = Worker {
         name: String::new(),
@@ -693,4 +693,36 @@ fn a_command_whose_lock_is_taken_away_is_ended_and_its_token_is_worth_nothing() 
         refused.status,
         text(&refused.body)
     );
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_command_is_ended_when_a_restore_into_a_new_cluster_refuses_its_token() {
+    let mut court = Court::sitting("rebuilt");
+    let line = "trap 'echo told >> $J; exit 0' TERM; while true; do echo first works >> $J; sleep 0.02; done";
+    let holder = court.lasting("first", &["-monitor-retry=100"], line);
+    court.works(&holder);
+    let archive = court.file("backup.snap").display().to_string();
+    let snapshot = |court: &Court, verb| {
+        let output = court.agent.command(&["snapshot", verb], &[&archive]);
+        output.status.success()
+    };
+    assert!(snapshot(&court, "save"));
+
+    // It must not see the empty cluster.
+    holder.signal(Signal::STOP);
+    court.agent.kill();
+    fs::remove_dir_all(court.file("n1")).expect("the data directory");
+    court.agent.start();
+    eventually(
+        "the restore",
+        LONG,
+        || snapshot(&court, "restore"),
+        || court.said(),
+    );
+    holder.signal(Signal::CONT);
+
+    let (status, said) = holder.ended(LONG);
+    assert_eq!((status.code(), court.lines("told")), (Some(1), 1), "{said}");
+    assert!(said.contains("its fencing token is refused"), "{said}");
 }

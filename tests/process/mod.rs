@@ -14,6 +14,7 @@ mod dialect;
 mod dns;
 mod dns_clients;
 mod docker;
+mod doubtful_end;
 mod drop_in;
 mod dual_stack;
 mod embedded;
@@ -46,6 +47,7 @@ mod partition;
 mod patroni;
 mod platforms;
 mod preload;
+mod private_cluster;
 mod proxy;
 mod rebuilt;
 mod refusals;
@@ -344,7 +346,10 @@ fn put(address: &str, key: &str, value: &str) -> bool {
 }
 
 fn muster() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_muster"))
+    // Shells differ in their exit codes, so the developer's own must not run the commands.
+    let mut command = Command::new(env!("CARGO_BIN_EXE_muster"));
+    command.env_remove("SHELL");
+    command
 }
 
 fn text(bytes: &[u8]) -> String {

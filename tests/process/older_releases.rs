@@ -84,6 +84,7 @@ fn stand_in(address: &str) -> (GossipPool<Tokio>, tokio::runtime::Runtime) {
         memory: None,
         public: None,
         rejoin_after_leave: RejoinAfterLeave::No,
+        sources: muster_agent::support::source_filter::SourceFilter::open().into(),
         encryption: PoolEncryption::off().into(),
     };
 

@@ -1,5 +1,7 @@
 // The tasks that every change must leave working. They have no time limits, so that a loaded host passes.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer, request } from "node:http";
 import { Cluster, MANAGEMENT } from "./cluster.js";
 import { tasksOn } from "./person.js";
 
@@ -98,4 +100,31 @@ task("log in and out without exposing the token", async (me) => {
   assert.equal((await send(`${me.root}dc1/kv/release`)).status, 403);
   await me.submit("Log in", { Token: "wrong" });
   await me.seesWrong("Token", "");
+});
+
+task("refuse a page whose own name has come to mean the agent", async (me, t) => {
+  // To a browser, this relay is the rebound address: first the attacker's server, and then the agent.
+  let isRebound = false;
+  const relay = createServer((incoming, outgoing) => {
+    if (!isRebound) return outgoing.end("<title>attacker</title>");
+    const upstream = request(client.url + incoming.url, { method: incoming.method, headers: incoming.headers });
+    upstream.on("response", (response) => response.pipe(outgoing.writeHead(response.statusCode, response.headers)));
+    incoming.pipe(upstream);
+  });
+  await once(relay.listen(0, "127.0.0.1"), "listening");
+  t.after(() => relay.close().closeAllConnections());
+
+  const context = await me.page.context().browser().newContext();
+  t.after(() => context.close());
+  const page = await context.newPage();
+  await page.goto(`http://rebound.example.com:${relay.address().port}/`);
+  isRebound = true;
+
+  const answers = await page.evaluate(() => {
+    const disguised = { referrerPolicy: "no-referrer", headers: { "User-Agent": "curl/8", "Sec-Fetch-Site": "none" } };
+    const asked = [fetch("/v1/status/leader", disguised), fetch("/v1/kv/rebound", { method: "PUT" })];
+    return Promise.all(asked.map(async (it) => (await it).text()));
+  });
+  await page.goto(`http://rebound.example.com:${relay.address().port}/ui/`);
+  for (const text of [...answers, await page.innerText("body")]) assert.match(text, /http_config\.allowed_hosts/);
 });

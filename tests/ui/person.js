@@ -7,7 +7,7 @@ import { chromium } from "playwright-core";
 import { MANAGEMENT, TIMEOUT, eventually } from "./cluster.js";
 
 // `proxy.test` is not a secure context, unlike loopback addresses. No other name resolves.
-const args = ["--disable-gpu", "--disable-quic", "--host-resolver-rules=MAP proxy.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*"];
+const args = ["--disable-gpu", "--disable-quic", "--host-resolver-rules=MAP proxy.test 127.0.0.1, MAP rebound.example.com 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*"];
 const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args });
 after(() => browser.close());
 

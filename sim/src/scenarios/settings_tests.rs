@@ -34,7 +34,7 @@ const NOT_IN_PLANS: &[(&str, &[&str])] = &[
     ("it admits or shapes one request at one agent, whatever the cluster's state", &[
         "acl.enable_key_list_policy", "acl.lenient_rules", "acl.tokens.agent_master", "acl.tokens.agent_recovery",
         "acl.tokens.default", "check_output_max_size", "default_query_time", "disable_http_unprintable_char_filter",
-        "disable_remote_exec", "dns_config.a_record_limit", "dns_config.disable_compression", "dns_config.enable_*",
+        "disable_remote_exec", "dns_config.a_record_limit", "dns_config.allow_recursion_from", "dns_config.disable_compression", "dns_config.enable_*",
         "dns_config.response_rate_limit", "dns_config.soa.*", "dns_config.udp_answer_limit",
         "enable_agent_tls_for_checks", "enable_local_script_checks", "http_config.allow*",
         "http_config.block_endpoints", "http_config.max_header_bytes", "http_config.response_headers",

@@ -7,7 +7,7 @@ use super::prepared::PreparedOutcome;
 use super::recursor::LongAnswer;
 use super::settings::ConfiguredDns;
 use muster_dns::{
-    Composer, CookieStatus, DnsRequest, FollowedTarget, InstanceOrder, LookedUpRecord,
+    Composer, CookieStatus, DnsRequest, FollowedTarget, InstanceOrder, KnownAnswer, LookedUpRecord,
     LookupResult, MAX_HOPS, Name, NamesBelow, OwnedName, PLAIN_UDP, QuestionContext, QuestionPlan,
     Rcode, RecordType, Recursion, Transport, found_nothing, read_records, relay, server_failure,
     upstream_question,
@@ -19,6 +19,9 @@ use std::time::Duration;
 
 /// An older answer counts as stale, as in Consul.
 const STALE: Duration = Duration::from_secs(5);
+
+/// The plan for a client that gets no recursion.
+static NOT_OURS: QuestionPlan = QuestionPlan::Settled(KnownAnswer::NotOurs);
 
 /// The result of handling a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -189,6 +192,9 @@ impl<R: Runtime> Dns<R> {
             plan: &plan,
             found,
         };
+        if is_passed_on(&lookup) && !self.recurses_for(&current, client.address) {
+            (lookup.plan, lookup.found) = (&NOT_OURS, LookupResult::Nothing);
+        }
         if is_passed_on(&lookup) {
             // A client limited to 512 bytes retries over TCP itself.
             let long = if request.limit() > PLAIN_UDP {
@@ -337,6 +343,11 @@ impl<R: Runtime> Dns<R> {
             }
         }
         Some(records)
+    }
+
+    fn recurses_for(&self, current: &ConfiguredDns, client: IpAddr) -> bool {
+        let is_member = |ip| self.subscriptions.router().directory().has_member_at(ip);
+        current.recursion_sources.admits(client, is_member, R::now)
     }
 
     /// Queries the recursors for a name on behalf of `request`.

@@ -1,11 +1,13 @@
 //! The DNS settings. All but the domains are reloadable.
 
 use super::recursor::Recursors;
+use crate::support::source_filter::SourceFilter;
 use muster_config::Config;
 use muster_dns::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, Soa};
 use muster_model::simulation::if_planted;
 use muster_query::{CacheControl, CallerPlace, ReadMode, ReadOptions};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The settings from one load of the configuration.
@@ -13,6 +15,8 @@ use std::time::Duration;
 pub(super) struct ConfiguredDns {
     pub(super) answers: DnsSettings,
     pub(super) recursors: Recursors,
+    /// Whose queries go to them.
+    pub(super) recursion_sources: Arc<SourceFilter>,
     pub(super) freshness: Freshness,
     /// Responses per second to one network; 0 is unlimited.
     pub(super) rate_limit: u32,
@@ -124,6 +128,7 @@ impl ConfiguredDns {
         Ok(ConfiguredDns {
             answers,
             recursors,
+            recursion_sources: SourceFilter::of_recursion(started, reread).into(),
             freshness: Freshness::of(reread),
             rate_limit: dns.response_rate_limit,
         })

@@ -165,6 +165,11 @@ impl<R: Runtime> PoolEncryption<R> {
         self.ring.as_ref().map(ArcSwap::load_full)
     }
 
+    /// Whether only a holder of the key is heard.
+    pub(super) fn authenticates(&self) -> bool {
+        self.ring.is_some() && !self.takes_clear
+    }
+
     /// Encrypts `content`, unless this pool sends plaintext.
     pub(super) fn outgoing<'a>(&self, content: &'a [u8]) -> Cow<'a, [u8]> {
         match &self.ring {

@@ -10,6 +10,7 @@ use super::pool::{COMMAND_QUEUE, GossipPool, PublicPool, PublishedPool};
 use super::sources::AllowedSources;
 use super::streams::{StreamContext, accept};
 use super::wire::{MAX_DATAGRAM, receive_datagram};
+use crate::support::source_filter::SourceFilter;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use muster_config::{Config, GossipTuning};
@@ -85,6 +86,8 @@ pub struct PoolSetup<R: Runtime> {
     pub public: Option<mpsc::Sender<PublicPool>>,
     /// Applies if the member file records a graceful leave.
     pub rejoin_after_leave: RejoinAfterLeave,
+    /// Which public addresses are heard without encryption.
+    pub sources: Arc<SourceFilter>,
     /// The pool's keyring.
     pub encryption: Arc<PoolEncryption<R>>,
 }
@@ -156,7 +159,11 @@ async fn open<R: Runtime>(
         )));
         requests
     });
-    let sources = AllowedSources::new(setup.tuning.allowed_cidrs.clone());
+    let sources = AllowedSources::new(
+        setup.tuning.allowed_cidrs.clone(),
+        Some(setup.sources).filter(|_| !setup.encryption.authenticates()),
+        published.clone(),
+    );
     let sockets = PoolSockets::<R> {
         listener,
         udp,
@@ -234,12 +241,12 @@ fn run<R: Runtime>(
     let socket_tasks = vec![
         R::spawn(listen::<R>(
             udp.clone(),
-            sources,
+            sources.clone(),
             datagram_sender,
             published.clone(),
             encryption,
         )),
-        R::spawn(accept::<R>(line.clone(), listener)),
+        R::spawn(accept::<R>(line.clone(), listener, sources)),
     ];
     let driver = Driver::<R> {
         member_file,
@@ -337,7 +344,7 @@ async fn listen<R: Runtime>(
     let mut buf = vec![0; MAX_DATAGRAM];
     loop {
         match receive_datagram(&*udp, &mut buf).await {
-            Ok((_, from)) if !sources.admits(from, R::now) => {}
+            Ok((_, from)) if !sources.admits_datagram(from, R::now) => {}
             Ok((bytes, from)) => match encryption.incoming(bytes) {
                 Ok(bytes) => {
                     if datagrams.try_send((from, bytes)).is_err() {

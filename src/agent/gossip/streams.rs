@@ -1,6 +1,7 @@
 //! Gossip's TCP streams. One task per stream turns frames into state machine events, and writes the outgoing frames.
 
 use super::encryption::PoolEncryption;
+use super::sources::AllowedSources;
 use super::wire::{take_frame, write_frame};
 use bytes::{Bytes, BytesMut};
 use muster_gossip::frame::{SyncFrame, encode};
@@ -130,7 +131,11 @@ fn consul_text(error: &io::Error) -> String {
 }
 
 /// Accepts connections forever, and numbers them.
-pub(super) async fn accept<R: Runtime>(line: StreamContext<R>, listener: R::TcpListener) {
+pub(super) async fn accept<R: Runtime>(
+    line: StreamContext<R>,
+    listener: R::TcpListener,
+    sources: AllowedSources,
+) {
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     // Reserved descriptors keep gossip working when HTTP clients have used up theirs.
     let kept_room = Arc::new(Semaphore::new(R::open_files().at_most(MAX_CONNECTIONS, 8)));
@@ -144,6 +149,10 @@ pub(super) async fn accept<R: Runtime>(line: StreamContext<R>, listener: R::TcpL
                 continue;
             }
         };
+        if !sources.admits_connection(peer, R::now) {
+            continue;
+        }
+
         let room = if R::open_files().has_room_for_client(stream.descriptor()) {
             &room
         } else {

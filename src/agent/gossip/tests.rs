@@ -70,6 +70,7 @@ fn setup(text: &str) -> PoolSetup<Tokio> {
         memory: None,
         public: None,
         rejoin_after_leave: RejoinAfterLeave::No,
+        sources: crate::support::source_filter::SourceFilter::open().into(),
         encryption: PoolEncryption::off().into(),
     }
 }

@@ -31,6 +31,7 @@ use muster_node::local::{LocalChange, LocalError, LocalView};
 use muster_query::{Execution, ListCursor, Query, ReadMode, ReadOptions, Rows};
 use muster_route::budget::StateUsage;
 use muster_runtime::watch;
+use muster_state::acl::AclRestoreReport;
 use muster_state::coordinates::Located;
 use muster_state::timers::Timer;
 use muster_state::{Command, Reply};
@@ -230,8 +231,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         dc: Option<String>,
+        revives_tokens: bool,
         clock: &RequestClock,
-    ) -> impl Future<Output = Result<(), RequestError>> + Send;
+    ) -> impl Future<Output = Result<Option<AclRestoreReport>, RequestError>> + Send;
 
     /// The known datacenters, nearest first.
     fn datacenters(&self) -> impl Future<Output = Result<Vec<String>, RequestError>> + Send;

@@ -1,4 +1,4 @@
-//! Protects the agent from web pages in the operator's browser (CSRF and DNS rebinding).
+//! Protects the agent from web pages in the operator's browser (CSRF).
 //!
 //! A page cannot forge `Origin` and `Sec-Fetch-Site`, and other clients send neither. It can add headers such as
 //! `X-Forwarded-Host` only after a preflight, which passes only for allowed origins.
@@ -8,7 +8,6 @@ use hyper::HeaderMap;
 use hyper::header::ACCESS_CONTROL_ALLOW_ORIGIN;
 use muster_api::ApiError;
 use muster_model::quote;
-use std::net::IpAddr;
 
 /// Rejects a cross-origin request that changes state (CSRF).
 pub(super) fn check_origin(
@@ -45,51 +44,6 @@ pub(super) fn is_same_origin(headers: &HeaderMap, is_tls: bool) -> Option<bool> 
         // Browsers send that header only to HTTPS and to localhost.
         None => header(headers, "origin").map(|origin| is_own_origin(origin, headers, is_tls)),
     }
-}
-
-/// Rejects a browser that uses an unlisted host name (DNS rebinding). IP addresses and `localhost` cannot be rebound.
-pub(super) fn check_host(headers: &HeaderMap, settings: &LiveHttpSettings) -> Result<(), ApiError> {
-    if settings.allowed_hosts.is_empty() || is_program(headers) {
-        return Ok(());
-    }
-    let host = split_port(header(headers, "host").unwrap_or_default())
-        .0
-        .trim_end_matches('.')
-        .to_ascii_lowercase();
-    let is_listed = |name: &String| {
-        name.strip_prefix('*')
-            .map_or(*name == host, |domain| host.ends_with(domain))
-    };
-    if host == "localhost"
-        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || settings.allowed_hosts.iter().any(is_listed)
-    {
-        return Ok(());
-    }
-    Err(ApiError::new(
-        403,
-        format!(
-            "Host {} is refused: to allow it, add it to http_config.allowed_hosts",
-            quote(&host)
-        ),
-    ))
-}
-
-/// Whether the request cannot come from a browser. A page can hide every other sign, but a browser always accepts more
-/// encodings than gzip, or none for a range request.
-fn is_program(headers: &HeaderMap) -> bool {
-    ![
-        "origin",
-        "referer",
-        "sec-fetch-site",
-        "accept-language",
-        "range",
-    ]
-    .iter()
-    .any(|name| headers.contains_key(*name))
-        && !header(headers, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
-        && header(headers, "accept-encoding")
-            .is_none_or(|codings| matches!(codings, "gzip" | "identity"))
 }
 
 /// A value that is not text still counts as present.
@@ -141,7 +95,7 @@ fn is_own_origin(origin: &str, headers: &HeaderMap, is_tls: bool) -> bool {
         && own_port.is_none_or(|own| own == port.unwrap_or(usual_port))
 }
 
-fn split_port(authority: &str) -> (&str, Option<&str>) {
+pub(super) fn split_port(authority: &str) -> (&str, Option<&str>) {
     authority
         .rsplit_once(':')
         .filter(|(_, port)| !port.ends_with(']'))
@@ -149,10 +103,10 @@ fn split_port(authority: &str) -> (&str, Option<&str>) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{HeaderMap, LiveHttpSettings, check_host, check_origin};
+pub(super) mod tests {
+    use super::{HeaderMap, LiveHttpSettings, check_origin};
 
-    fn headers(lines: &str) -> HeaderMap {
+    pub(in crate::http) fn headers(lines: &str) -> HeaderMap {
         lines
             .split('|')
             .filter_map(|line| line.split_once(": "))
@@ -160,7 +114,10 @@ mod tests {
             .collect()
     }
 
-    fn settings(response_headers: &str, allowed_hosts: &[&str]) -> LiveHttpSettings {
+    pub(in crate::http) fn settings(
+        response_headers: &str,
+        allowed_hosts: &[&str],
+    ) -> LiveHttpSettings {
         LiveHttpSettings {
             max_connections_per_client: 1,
             tls_handshake: Default::default(),
@@ -225,44 +182,6 @@ mod tests {
                 &settings("", &[])
             )
             .is_err()
-        );
-    }
-
-    #[test]
-    fn a_browser_needs_a_listed_name_and_a_program_does_not() {
-        let passes = |request: &str| {
-            check_host(
-                &headers(request),
-                &settings("", &["ui.example.com", "*.consul"]),
-            )
-            .is_ok()
-        };
-        let browser = |host| passes(&format!("host: {host}|accept-encoding: gzip, deflate"));
-        assert!(
-            [
-                "UI.example.com.:8500",
-                "a.node.consul",
-                "localhost:8500",
-                "10.0.0.1",
-                "[::1]:8500"
-            ]
-            .into_iter()
-            .all(browser)
-        );
-        assert!(
-            ![
-                "evil.com",
-                "ui.example.com.evil.com",
-                "evilconsul",
-                "10.0.0.1.evil.com"
-            ]
-            .into_iter()
-            .any(browser)
-        );
-        assert!(passes("host: other") && passes("host: other|accept-encoding: gzip"));
-        assert!(
-            !passes("host: other|accept-encoding: identity|range: bytes=0-")
-                && !passes("host: other|user-agent: Mozilla/5.0")
         );
     }
 }

@@ -18,6 +18,7 @@ mod gzip;
 mod paged_body;
 mod parking;
 mod parse_error;
+mod rebinding;
 mod reply;
 pub mod request;
 mod reserve;

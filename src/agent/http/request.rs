@@ -7,6 +7,7 @@ use super::authorize::{Guard, authorize, header_token, token};
 use super::body::ApiBody;
 use super::endpoints::{self, RequestContext};
 use super::parking::is_blocking;
+use super::rebinding::{self, RequestOrigin};
 use super::reply::{self, HttpReply};
 use super::routes::{
     Catalog, Endpoint, EndpointRoute, HealthRoute, ROUTES, RoutePattern, Verb, find,
@@ -60,6 +61,10 @@ pub fn answer<R: Runtime, B: Backend>(
         let peer = SocketAddr::new(client, activity.peer_port());
         let mut reply = match way(shared, &head.method, &head.uri) {
             _ if !has_memory => reply::refusal(reserve::refusal(activity)),
+            _ if let Err(foreign) = check_host(shared, activity, client, &head) => {
+                let reply = reply::refusal(foreign);
+                Box::pin(record_unrouted::<R, B>(shared, peer, &head, reply)).await
+            }
             _ if let Some(ui) = shared.web.as_ref().filter(|ui| ui.serves(&head)) => {
                 let page = web::answer::<R, B>(ui, shared, activity, client, &head, &mut body);
                 let reply = Box::pin(page).await;
@@ -383,10 +388,23 @@ fn check_stream<B>(call: &RequestContext<'_, B>, route: &EndpointRoute) -> Resul
     )))
 }
 
+/// Rejects a request under a name that may be an attacker's.
+fn check_host<B>(
+    shared: &SharedHttp<B>,
+    activity: &ConnectionActivity,
+    client: IpAddr,
+    head: &Parts,
+) -> Result<(), ApiError> {
+    let origin = RequestOrigin {
+        client,
+        is_protected: activity.is_tls() || activity.is_unix(),
+    };
+    rebinding::check_host(&head.headers, origin, &shared.settings.live.load())
+}
+
 /// Rejects a write from a network that is not allowed, and cross-origin requests from browsers.
 fn permit<B>(call: &RequestContext<'_, B>, client: IpAddr) -> Result<(), ApiError> {
     let live = call.settings.live.load();
-    browser::check_host(call.headers, &live)?;
     match call.verb {
         Verb::Get => Ok(()),
         _ if !call.settings.may_write(client) => Err(ApiError::new(403, "Access is restricted")),

@@ -62,7 +62,7 @@ pub struct LiveHttpSettings {
     pub metric_filter: MetricFilter,
     /// Added to every response.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
-    /// The host names that a browser may send in `Host`, in lower case. Empty allows all.
+    /// The public names that a browser may send in `Host`, in lower case.
     pub allowed_hosts: Vec<String>,
 }
 
@@ -90,7 +90,7 @@ impl LiveHttpSettings {
         Ok(LiveHttpSettings {
             max_connections_per_client: reread.limits.http_max_conns_per_client,
             enable_debug: reread.enable_debug,
-            allowed_hosts: reread.http.allowed_hosts.clone(),
+            allowed_hosts: super::rebinding::allowed_hosts(started, reread),
             metric_filter: reread.telemetry.filter.clone(),
             tls_handshake: reread.limits.https_handshake_timeout,
             response_headers: headers

@@ -21,6 +21,8 @@ const COPY: &str = "identity/credentials.copy";
 pub const CA_FILE: &str = "identity/ca.pem";
 /// The file in the first server's data directory with the management token.
 pub const MANAGEMENT_TOKEN_FILE: &str = "identity/management-token";
+/// The commands that start the other agents, which the first server writes for its operator.
+pub const JOIN_COMMANDS_FILE: &str = "identity/join-commands";
 /// An empty file that repeats `AgentCredentials::is_secure`, so that removing `identity/` opens no agent.
 pub const SECURE_MARK: &str = "secure";
 const BESIDE_CONSUL_MARK: &str = "identity/beside-consul";

@@ -13,7 +13,7 @@ mod renewal;
 mod startup;
 mod upkeep;
 
-pub use credentials::{CA_FILE, MANAGEMENT_TOKEN_FILE, SECURE_MARK};
+pub use credentials::{CA_FILE, JOIN_COMMANDS_FILE, MANAGEMENT_TOKEN_FILE, SECURE_MARK};
 pub use intro::IntroVerifier;
 pub use keeper::IdentityBackend;
 pub use keeper::IdentityKeeper;

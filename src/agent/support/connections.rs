@@ -104,6 +104,10 @@ impl ConnectionActivity {
         self.peer_port.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn is_unix(&self) -> bool {
+        self.peer_port() == 0
+    }
+
     pub(crate) fn mark_tls(&self) {
         self.is_tls.store(true, Ordering::Relaxed);
     }

@@ -101,6 +101,11 @@ impl Directory {
         }
     }
 
+    /// Whether a member of the LAN pool advertises `ip`.
+    pub(crate) fn has_member_at(&self, ip: std::net::IpAddr) -> bool {
+        self.members.load().has_address(ip)
+    }
+
     /// Replaces the contents with `members`, without the servers of a rival of `history`.
     pub fn learn(&self, members: Arc<MemberList>, datacenter: &Datacenter, history: &RaftHistory) {
         let is_kin = |server: &&Member| {

@@ -19,5 +19,6 @@ pub mod pending_responses;
 mod recent_warnings;
 pub mod request_clock;
 pub(crate) mod side_threads;
+pub mod source_filter;
 pub mod start_error;
 pub mod start_wait;

@@ -48,6 +48,7 @@ use muster_query::{Execution, ListCursor, Query, Rows};
 use muster_route::admission::WriteSource;
 use muster_route::budget::StateUsage;
 use muster_runtime::{Runtime, contain_with_disk, watch};
+use muster_state::acl::AclRestoreReport;
 use muster_state::coordinates::Located;
 use muster_state::timers::Timer;
 use muster_state::{Command, Reply};
@@ -359,8 +360,9 @@ impl<R: Runtime> Backend for Agent<R> {
         requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         dc: Option<String>,
+        revives_tokens: bool,
         clock: &RequestClock,
-    ) -> Result<(), RequestError> {
+    ) -> Result<Option<AclRestoreReport>, RequestError> {
         // A restore counts as one request, however many writes it takes.
         self.router().charge_rpc_rate()?;
 
@@ -368,7 +370,7 @@ impl<R: Runtime> Backend for Agent<R> {
         Ok(self
             .0
             .archives
-            .restore_snapshot(context, body, clock)
+            .restore_snapshot(context, body, revives_tokens, clock)
             .await?)
     }
 

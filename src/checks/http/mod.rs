@@ -13,14 +13,14 @@ use super::script::captured;
 use super::tls::{self, ApplicationProtocol, TlsError};
 use super::{ProbeSetting, RunLimits, critical};
 use muster_health::CheckResult;
-use muster_model::{CheckStatus, HttpExpectation, HttpProbe, Redirects, quote};
+use muster_model::{CheckStatus, HttpExpectation, HttpProbe, MaskedUrl, Redirects, quote};
 use muster_runtime::{OutputTail, Runtime, timeout};
 use muster_tls::MaybeTls;
 use request::{CheckRequest, CheckRequestError};
 use std::fmt;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use url::{Scheme, Url, UrlError, redacted};
+use url::{Scheme, Url, UrlError};
 
 /// The same limit as in Go's client.
 const MAX_REDIRECTS: usize = 10;
@@ -77,7 +77,7 @@ pub async fn run<R: Runtime>(
         (None, failed) => critical(format!(
             "{} {}: {}",
             titled(method),
-            quote(&redacted(&probe.url)),
+            quote(&MaskedUrl(&probe.url).to_string()),
             failed.unwrap_or_default()
         )),
     }
@@ -307,7 +307,7 @@ fn evaluate(
     let because = fault.map(|fault| format!(" ({fault})")).unwrap_or_default();
     let mut output = format!(
         "HTTP {method} {}: {}{because} Output: {}",
-        redacted(&probe.url),
+        MaskedUrl(&probe.url),
         head.status_line,
         captured(&answer.body)
     );

@@ -168,18 +168,6 @@ impl Url {
     }
 }
 
-/// The URL with its password masked as Go does, for check output.
-pub fn redacted(text: &str) -> String {
-    let shown = || {
-        let (scheme, rest) = text.split_once("://")?;
-        let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-        let (user, host) = rest[..end].rsplit_once('@')?;
-        let (name, _) = user.split_once(':')?;
-        Some(format!("{scheme}://{name}:***@{host}{}", &rest[end..]))
-    };
-    shown().unwrap_or_else(|| text.to_owned())
-}
-
 fn scheme_of(text: &str) -> &str {
     text.split_once(':').map_or("", |(scheme, _)| scheme)
 }
@@ -246,7 +234,7 @@ fn without_dots(target: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Scheme, Url, UrlError, redacted};
+    use super::{Scheme, Url, UrlError};
 
     fn url(text: &str) -> Url {
         Url::parse(text).expect("an address")
@@ -304,14 +292,9 @@ mod tests {
     }
 
     #[test]
-    fn a_user_is_sent_encoded_and_shown_without_password() {
+    fn a_user_is_sent_encoded() {
         let url = url("http://me:p%40ss@web/");
         assert_eq!(url.authorization().as_deref(), Some("Basic bWU6cEBzcw=="));
-        assert_eq!(
-            redacted("http://me:p%40ss@web/a@b"),
-            "http://me:***@web/a@b"
-        );
-        assert_eq!(redacted("http://web/a:b@c"), "http://web/a:b@c");
     }
 
     #[test]

@@ -228,11 +228,14 @@ fn with_flags(
             .into();
     }
     if call.args.value("valid-datacenter").is_some() {
-        row["Datacenters"] = call
-            .args
-            .values("valid-datacenter")
-            .filter(|name| !name.is_empty())
-            .collect();
+        // Without it, a script's unset variable would make the policy apply everywhere.
+        if call.args.values("valid-datacenter").any(str::is_empty) {
+            return Err(
+                "-valid-datacenter is empty: name a datacenter, or omit the flag for all"
+                    .to_owned(),
+            );
+        }
+        row["Datacenters"] = call.args.values("valid-datacenter").collect();
     }
     if call.args.is_on("local") {
         row["Local"] = true.into();

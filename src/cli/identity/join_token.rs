@@ -7,9 +7,7 @@ use crate::client::{CommandEnvironment, decoded, path};
 use crate::docker::for_eval;
 use crate::report::{CommandResult, OutputFormat, Report};
 use crate::table::{header, table};
-use muster_agent::identity::{CA_FILE, MANAGEMENT_TOKEN_FILE};
 use muster_api::identity::NewJoinToken;
-use muster_config::Config;
 use muster_model::{JoinToken, NodeRole, short_id};
 use serde_json::{Value, json};
 
@@ -155,7 +153,7 @@ pub(super) fn revoke(call: &Invocation<'_>) -> CommandResult {
 }
 
 /// The line that starts an agent with `token`. In the image it goes through `cmd:run`, if that can express its flags.
-fn command(token: &NewJoinToken, env: &dyn CommandEnvironment) -> String {
+pub(super) fn command(token: &NewJoinToken, env: &dyn CommandEnvironment) -> String {
     let secret = format!("-join-token={}", token.token.reveal());
     let flag = |name| token.flags.iter().find_map(|flag| flag.strip_prefix(name));
     let join = flag("-retry-join=").and_then(|address| address.strip_suffix(":8301"));
@@ -185,57 +183,4 @@ fn command(token: &NewJoinToken, env: &dyn CommandEnvironment) -> String {
                 .join(" ")
         ),
     }
-}
-
-/// What the first server tells its operator; empty on any other agent.
-pub(crate) fn founding_notice(
-    config: &Config,
-    tokens: &[NewJoinToken],
-    env: &dyn CommandEnvironment,
-) -> String {
-    let (Some(first), Some(directory)) = (tokens.first(), &config.data_dir) else {
-        return String::new();
-    };
-    let [management, ca] = [MANAGEMENT_TOKEN_FILE, CA_FILE]
-        .map(|file| for_eval(&directory.join(file).display().to_string()).unwrap_or_default());
-
-    // In the image, the reader is outside of the container that `cmd:run` has named.
-    let program = env.program();
-    let (export, create, trust) = if env.var("MUSTER_IMAGE").is_some() {
-        (
-            format!(
-                "docker cp consul:{management} . && export CONSUL_HTTP_TOKEN_FILE=$PWD/management-token"
-            ),
-            format!("docker exec consul {program} join-token create -token-file={management}"),
-            format!("{ca}: docker cp consul:{ca} ."),
-        )
-    } else {
-        (
-            format!("export CONSUL_HTTP_TOKEN_FILE={management}"),
-            format!("{program} join-token create"),
-            ca,
-        )
-    };
-
-    let mut text = format!(
-        "==> This is the first server of a secure cluster. Its management token is in a file:\n\n    {export}\n\n"
-    );
-    for (role, heading) in [
-        (NodeRole::Server, "Run one of these on each other server:"),
-        (NodeRole::Client, "Run this for a client agent:"),
-    ] {
-        let lines: String = tokens
-            .iter()
-            .filter(|token| token.role == role)
-            .map(|token| format!("    {}\n\n", command(token, env)))
-            .collect();
-        if !lines.is_empty() {
-            text += &format!("==> {heading}\n\n{lines}");
-        }
-    }
-
-    let expires = &first.expiration_time;
-    text + &format!(
-        "==> Each line admits one machine until {expires}; '{create}' prints more.\n    HTTPS clients trust {trust}\n\n"
-    )
 }

@@ -1,11 +1,12 @@
 //! The commands of the built-in CA: `join-token`, `tls rotate-ca` and `node`.
 
+mod founding;
 mod join_token;
 mod nodes;
 mod revoke;
 mod rotate;
 
-pub(super) use join_token::founding_notice;
+pub(super) use founding::announce_founding;
 
 use super::call::{Action, CliCommand, Invocation};
 use super::client::{CLIENT_FLAGS, DATACENTER, QueryParams};

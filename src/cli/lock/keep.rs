@@ -86,6 +86,7 @@ async fn run(
     let mut holder = LockHolder {
         session,
         place: &claim.place,
+        token: held.token.as_deref(),
         hold,
         guarded,
         ended: None,
@@ -121,7 +122,7 @@ async fn run(
             },
             renewed = finished(&mut renewal) => holder.renewed(renewed),
             (event, index) = finished(&mut observe) => {
-                holder.index = index;
+                holder.index = index.filter(|_| event == HolderEvent::StillOurs);
                 holder.hold.handle(event, now());
             }
         }
@@ -132,6 +133,8 @@ async fn run(
 struct LockHolder<'a> {
     session: &'a LockSession<HttpAddress>,
     place: &'a LockPlace<HttpAddress>,
+    /// The fencing token that the command has. Consul issues none.
+    token: Option<&'a str>,
     hold: &'a mut LockHold,
     guarded: GuardedCommand,
     /// The command's exit status. Its descendants may still be running.
@@ -160,7 +163,9 @@ impl<'a> LockHolder<'a> {
                 }
                 HolderAction::Kill => self.guarded.end(Signal::KILL),
                 HolderAction::Renew => *renewal = Some(Box::pin(self.session.renew())),
-                HolderAction::Observe => *observe = Some(Box::pin(see(self.place, self.index))),
+                HolderAction::Observe => {
+                    *observe = Some(Box::pin(see(self.place, self.token, self.index)))
+                }
             }
         }
         self.hold.deadline()
@@ -221,9 +226,17 @@ impl<'a> LockHolder<'a> {
 }
 
 /// Checks with a blocking query that we still hold the lock.
-async fn see(place: &LockPlace<HttpAddress>, index: Option<u64>) -> (HolderEvent, Option<u64>) {
+async fn see(
+    place: &LockPlace<HttpAddress>,
+    token: Option<&str>,
+    index: Option<u64>,
+) -> (HolderEvent, Option<u64>) {
     match place.observe(index, WAIT).await {
-        Ok(seen) if seen.ours => (HolderEvent::StillOurs, Some(seen.index)),
+        // A restore into a new cluster keeps the holder, but refuses its token.
+        Ok(seen) if seen.ours => match token.filter(|_| index != Some(seen.index)) {
+            Some(token) => (verify(place, token).await, Some(seen.index)),
+            None => (HolderEvent::StillOurs, Some(seen.index)),
+        },
         Ok(seen) => {
             let whose = seen.holder.map_or_else(
                 || "this session no longer holds it".to_owned(),
@@ -232,5 +245,13 @@ async fn see(place: &LockPlace<HttpAddress>, index: Option<u64>) -> (HolderEvent
             (HolderEvent::NotOurs(whose), None)
         }
         Err(cause) => (HolderEvent::NotSeen(cause.to_string()), None),
+    }
+}
+
+async fn verify(place: &LockPlace<HttpAddress>, token: &str) -> HolderEvent {
+    match place.verify(token).await {
+        Ok(()) => HolderEvent::StillOurs,
+        Err(RemoteError::Passing(why)) => HolderEvent::NotSeen(why),
+        Err(why) => HolderEvent::NotOurs(format!("its fencing token is refused: {why}")),
     }
 }

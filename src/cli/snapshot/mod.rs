@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "FILE",
         about: "Replaces the cluster state with a Muster or Consul snapshot; - is standard input.",
         example: "backup.snap",
-        flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        flags: || [CLIENT_FLAGS, SERVER_FLAGS, restore::FLAGS].concat(),
         action: Action::Report(restore::run),
     },
     CliCommand {

@@ -1,6 +1,7 @@
 //! `snapshot restore`.
 
 use super::{check, open};
+use crate::args::{FlagSpec, switch};
 use crate::call::Invocation;
 use crate::client::QueryParams;
 use crate::report::{CommandResult, Report};
@@ -8,8 +9,14 @@ use crate::upload::FileBody;
 use muster_consul::ImportAction;
 use muster_model::{ErrorKind, visible};
 use muster_runtime::tokio::sys::system;
+use muster_state::acl::AclRestoreReport;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
+
+pub(crate) const FLAGS: &[FlagSpec] = &[switch(
+    "revive-tokens",
+    "Also restore the ACL tokens that this cluster has deleted since.",
+)];
 
 /// The largest archive that a server accepts.
 const MAX_PIPED_BYTES: u64 = 16 << 30;
@@ -44,14 +51,25 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         .seek(SeekFrom::Start(0))
         .and_then(|_| FileBody::of_rest(opened));
     let body = body.map_err(|e| format!("Error reading snapshot: {file}: {e}"))?;
-    let query = QueryParams::default().with_some("dc", call.args.value("datacenter"));
-    client
+    let query = QueryParams::default()
+        .with_some("dc", call.args.value("datacenter"))
+        .with_some(
+            "revive-tokens",
+            call.args.is_on("revive-tokens").then_some("true"),
+        );
+    let response = client
         .upload("/v1/snapshot", query, body)
         .map_err(|e| format!("Error restoring snapshot: {e}"))?;
     let left_out = report
         .texts(ImportAction::LeftOut)
         .map(|rows| format!("\nLeft out: {}", visible(&rows)));
-    let restored = format!("Restored snapshot{}", left_out.collect::<String>());
+    // The body is empty unless the cluster's own ACLs have changed.
+    let acls = serde_json::from_slice(&response.body).unwrap_or_default();
+    let restored = format!(
+        "Restored snapshot{}{}",
+        left_out.collect::<String>(),
+        describe(&acls)
+    );
 
     let own_token = client.send(
         "GET",
@@ -67,6 +85,30 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         err: warning.to_owned(),
         ..Report::line(restored)
     })
+}
+
+fn describe(report: &AclRestoreReport) -> String {
+    let mut text = String::new();
+    for (heading, rows) in [
+        (
+            "Tokens that stay deleted; -revive-tokens brings them back",
+            &report.left_out_tokens,
+        ),
+        ("Tokens that have changed", &report.changed_tokens),
+        ("Policies that have changed", &report.changed_policies),
+        ("Roles that have changed", &report.changed_roles),
+    ] {
+        if rows.count > 0 {
+            text += &format!("\n{heading}:");
+        }
+        for name in &rows.names {
+            text += &format!("\n    {}", visible(name));
+        }
+        if let unlisted @ 1.. = rows.count.saturating_sub(rows.names.len() as u64) {
+            text += &format!("\n    and {unlisted} more");
+        }
+    }
+    text
 }
 
 /// Writes all that is read to `copy`.

@@ -155,6 +155,17 @@ impl<T: AgentTransport> LockPlace<T> {
         }
     }
 
+    /// Fails with [`RemoteError::Lasting`] if the servers refuse the fencing `token`.
+    pub async fn verify(&self, token: &str) -> Result<(), RemoteError> {
+        let agent = match self {
+            LockPlace::Mutex(mutex) => &mutex.agent,
+            LockPlace::Semaphore(semaphore) => &semaphore.agent,
+        };
+        let query = QueryParams::default().with("token", token);
+        let verified = agent.ask("GET", "/v1/lock/verify", query, Vec::new());
+        verified.await.map(drop)
+    }
+
     /// Releases it if we hold it.
     pub async fn release(&self) -> Result<(), RemoteError> {
         match self {

@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 /// The KV flags that mark a key as part of a semaphore.
-pub const FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
+pub const FLAGS: u64 = muster_model::SEMAPHORE_FLAGS;
 
 /// Maximum attempts of a release when its check-and-set conflicts.
 const TRIES: usize = 64;

@@ -433,13 +433,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "serf_lan_allowed_cidrs",
         Texts,
         "",
-        "networks allowed to [join the LAN pool](../secure/encryption.md#limit-who-may-join). Default: all",
+        "networks allowed to [join the LAN pool](../secure/encryption.md#limit-who-may-join). Default: all, or [private ones](../secure/threats.md#private-clusters)",
     ),
     used(
         "serf_wan_allowed_cidrs",
         Texts,
         "",
-        "networks allowed to join the WAN pool. Default: all",
+        "networks allowed to join the WAN pool. Default: all, or private ones",
     ),
     used(
         "server",

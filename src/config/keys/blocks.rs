@@ -418,6 +418,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "maximum number of addresses in a response; 0 means no limit",
     ).like("DNSARecordLimit", |it| json!(it.dns.a_record_limit)),
     live(
+        "dns_config.allow_recursion_from",
+        Texts,
+        "",
+        "public networks that [may use the recursors](../secure/threats.md#private-clusters)",
+    ),
+    live(
         "dns_config.allow_stale",
         Bool,
         "true",
@@ -672,7 +678,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "http_config.allowed_hosts",
         Texts,
         "",
-        "[host names](../secure/threats.md#browsers) that browsers may use for this agent. Default: all",
+        "[host names](../secure/threats.md#browsers) on the internet that browsers may use for this agent",
     ),
     used(
         "http_config.block_endpoints",

@@ -6,6 +6,7 @@ mod import;
 mod links;
 mod named;
 mod replication;
+mod restore;
 mod rows;
 mod section;
 #[cfg(test)]
@@ -20,6 +21,7 @@ pub use named::is_plain_name;
 pub use named::{NamedRow, NamedTable};
 pub(super) use replication::ReplicationSection;
 pub use replication::{AclChanges, AclRowId, ReplicationPiece, ReplicationPosition};
+pub use restore::{AclRestoreReport, RowNames};
 pub use rows::{
     AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec,
     TemplatedPolicy, TokenSpec, TokenSpelling,

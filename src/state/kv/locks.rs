@@ -7,7 +7,7 @@ use super::{Entry, KeyWrite, Kv, LinkedTables, LockAndTtl};
 use crate::sessions::Sessions;
 use crate::timers::{Timer, Timers};
 use muster_model::simulation::is_planted;
-use muster_model::{Index, Key, LockToken, SessionId, Topic, Touched, quote};
+use muster_model::{Index, Key, LockToken, SEMAPHORE_FLAGS, SessionId, Topic, Touched, quote};
 use std::sync::Arc;
 
 /// Why a lock could not be acquired.
@@ -176,6 +176,27 @@ impl Kv {
             let mut entry = Entry::clone(behind);
             entry.hold.get_or_insert_default().lock_index = newer.lock_index();
             self.put_restored(entry, index, timers, touched);
+        }
+    }
+
+    /// Takes the records of the semaphores from `old`, which a restore replaces.
+    pub(crate) fn keep_semaphores(
+        &mut self,
+        old: &Kv,
+        index: Index,
+        timers: &mut Timers,
+        touched: &mut Touched,
+    ) {
+        let is_plain = |entry: &Entry| entry.session().is_none() && entry.ttl().is_none();
+        let is_record = |entry: &Entry| {
+            entry.flags == SEMAPHORE_FLAGS && entry.key.ends_with(b"/.lock") && is_plain(entry)
+        };
+
+        for record in old.entries.values().filter(|entry| is_record(entry)) {
+            let archived = self.entries.get(&record.key);
+            if archived.is_none_or(|it| is_plain(it) && it != record) {
+                self.put_restored(Entry::clone(record), index, timers, touched);
+            }
         }
     }
 

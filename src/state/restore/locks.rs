@@ -9,6 +9,8 @@
 //! - Every other lock of either state is freed as if its session had ended, with its lock-delay.
 //! - No `LockIndex` decreases. That of a key which was deleted meanwhile is unknown, so the next
 //!   acquisition also renews the key's `CreateIndex` (`Kv::put`).
+//! - From level 8 a semaphore keeps its present record. The archive's would give away the slots of
+//!   holders that it does not list, without their lock-delays.
 //!
 //! A new cluster knows of no other holder, and changes no key. It refuses the archive's tokens, and gives
 //! a holder a new one when it acquires the lock again. It accepts those of a snapshot of Consul, and
@@ -19,7 +21,7 @@ use crate::nodes;
 use crate::sessions::{self, Behavior, LockDelays, MAX_LOCK_DELAY, SessionSpec};
 use crate::timers::Timer;
 use crate::{AppliedAt, State};
-use muster_model::{Index, Key, SessionId, Touched};
+use muster_model::{FormatLevel, Index, Key, SessionId, Touched};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -52,6 +54,11 @@ pub(super) fn carry_over(old: &State, restored: &mut State, at: AppliedAt, touch
         restored
             .kv
             .renew_token(key, &old.kv, at.index, timers, touched);
+    }
+    if at.format >= FormatLevel::CLOCKED_RESTORES {
+        restored
+            .kv
+            .keep_semaphores(&old.kv, at.index, timers, touched);
     }
     restored
         .kv

@@ -404,6 +404,7 @@ fn known(reply: Reply) -> Reply {
         | Reply::Superseded { .. }
         | Reply::Acl(_)
         | Reply::Auth(_)
+        | Reply::Restored(_)
         | Reply::Created(_) => reply,
     }
 }

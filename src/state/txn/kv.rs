@@ -121,6 +121,7 @@ pub(super) fn change(
         | Reply::UnlistedTxn(_)
         | Reply::Acl(_)
         | Reply::Auth(_)
+        | Reply::Restored(_)
         | Reply::Created(_)
         | Reply::Superseded { .. } => {
             return Err(refused(command));

@@ -16,6 +16,9 @@ fn policies_roles_and_tokens_are_printed_in_consuls_columns() {
         "acl policy create -name=p1 -valid-datacenter=dc1 -valid-datacenter=dc2 -rules",
         &[rules],
     );
+    let (code, refusal) = server.run(ROOT, "acl policy create -name=p0 -valid-datacenter=", &[]);
+    assert!(code == 1 && refusal.contains("is empty"), "{refusal}");
+
     let policy = column(&made, "ID:");
     assert_eq!(
         made,
@@ -127,7 +130,7 @@ fn policies_roles_and_tokens_are_printed_in_consuls_columns() {
 
 #[test]
 #[ignore = "long tier"]
-fn an_archive_brings_tokens_back_and_a_reset_file_allows_one_more_bootstrap() {
+fn an_archive_brings_tokens_back_on_request_and_a_reset_file_allows_one_more_bootstrap() {
     let site = Site::new("acl-recovery");
     let (server, archive) = (
         server(&site, &[]),
@@ -148,7 +151,12 @@ fn an_archive_brings_tokens_back_and_a_reset_file_allows_one_more_bootstrap() {
         })
     };
     assert_eq!(statuses(), [403, 200]);
-    server.prints(ROOT, "snapshot restore", &[&archive]);
+
+    let printed = server.prints(ROOT, "snapshot restore", &[&archive]);
+    let left_out = format!("-revive-tokens brings them back:\n    {}", old.accessor);
+    assert!(printed.contains(&left_out), "{printed}");
+    assert_eq!(statuses(), [403, 403]);
+    server.prints(ROOT, "snapshot restore -revive-tokens", &[&archive]);
     assert_eq!(statuses(), [200, 403]);
 
     let (refusal, file) = (

@@ -104,8 +104,8 @@ fn a_server_that_is_reinstalled_before_the_quorum_gets_another_token() {
     first.until("it prints again", || {
         first.said().matches("agent running!").count() == 2
     });
-    let log = first.said();
-    let line = log.lines().rfind(|line| line.contains("agent -server"));
+    let lines = super::secure::join_commands(&first);
+    let line = lines.iter().find(|line| line.starts_with("-server"));
 
     let second = run_line(&site, 2, line.expect("a command for a server"));
     await_writes(&second, &root);

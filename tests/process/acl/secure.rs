@@ -3,9 +3,10 @@
 use super::{Agent, LONG, Site, string, text};
 use serde_json::{Value, json};
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-/// The first server, the management token, and the commands that it has printed.
+/// The first server, the management token, and the commands that it has written.
 pub(super) fn first_server(site: &Site, host: u8, flags: &[&str]) -> (Agent, String, Vec<String>) {
     let agent = site
         .agent(host, &[&["-server", "-secure"], flags].concat())
@@ -13,18 +14,32 @@ pub(super) fn first_server(site: &Site, host: u8, flags: &[&str]) -> (Agent, Str
     agent.until("it prints the commands", || {
         agent.said().contains("agent running!")
     });
-    let after = |start| {
-        agent
-            .said()
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix(start).map(str::to_owned))
-            .collect::<Vec<_>>()
-    };
-    let (root, lines) = (
-        fs::read_to_string(&after("export CONSUL_HTTP_TOKEN_FILE=")[0]).expect("the token's file"),
-        after("muster agent "),
-    );
+    let log = agent.said();
+    assert!(!log.contains("mjt1_"), "{log}");
+
+    let token_file = lines_after(&log, "export CONSUL_HTTP_TOKEN_FILE=").remove(0);
+    let root = fs::read_to_string(token_file).expect("the token's file");
+    let lines = join_commands(&agent);
     (agent, root.trim().to_owned(), lines)
+}
+
+fn lines_after(text: &str, start: &str) -> Vec<String> {
+    let rests = text
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix(start));
+    rests.map(str::to_owned).collect()
+}
+
+/// The flags of the commands in the file that the first server's log names.
+pub(super) fn join_commands(first: &Agent) -> Vec<String> {
+    let file = lines_after(&first.said(), "cat ").remove(0);
+    let mode = fs::metadata(&file).expect("it exists").permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
+
+    lines_after(
+        &fs::read_to_string(file).expect("readable"),
+        "muster agent ",
+    )
 }
 
 /// Runs a printed command. All hosts share one disk, so each keeps its own data directory.

@@ -136,7 +136,7 @@ pub struct StateModel {
     replaced: Option<(Index, u128)>,
     key_owner: KeyOwner,
     own: OwnTables,
-    /// Whether the built-in CA or a migration has added ACL rows, which outlast a restore.
+    /// Whether ACL rows may outlast a restore: those of the built-in CA or a migration, and revocations.
     adopts_acls: bool,
 }
 
@@ -159,7 +159,10 @@ impl Expected {
     /// Whether `reply` matches.
     pub fn is(&self, reply: &Reply) -> bool {
         match self {
-            Expected::Took(true) => matches!(reply, Reply::Took(true) | Reply::Locked(_)),
+            Expected::Took(true) => matches!(
+                reply,
+                Reply::Took(true) | Reply::Locked(_) | Reply::Restored(_)
+            ),
             Expected::Took(false) => *reply == Reply::Took(false),
             Expected::LockLost => matches!(reply, Reply::LockLost(_)),
             Expected::Refused => matches!(reply, Reply::Refused(_) | Reply::Denied(_)),

@@ -1,7 +1,7 @@
 //! The model of a restore, which takes several log entries.
 
 use super::{AclModel, Expected, Row, RowVersion, StateModel, Versioned};
-use muster_model::{FormatLevel, Index, Key, SessionId, Timestamp};
+use muster_model::{FormatLevel, Index, Key, SEMAPHORE_FLAGS, SessionId, Timestamp};
 use muster_state::checks::{CheckSpec, SERF_HEALTH};
 use muster_state::journal::JournalEvent;
 use muster_state::kv::Entry;
@@ -139,7 +139,7 @@ impl StateModel {
         let at = self.index_of(log).max(lowest);
 
         let old = std::mem::replace(self, StateModel::of(&state));
-        self.adopts_acls = old.adopts_acls;
+        self.adopts_acls = old.adopts_acls || is_clocked && !old.acl.tokens.is_empty();
         self.restores.format = old.restores.format;
         let is_in_place = old.restores.is_used && old.restores.format >= FormatLevel::new(5);
         self.restores
@@ -152,7 +152,7 @@ impl StateModel {
         if !is_in_place && old.restores.format >= FormatLevel::new(5) {
             self.adopt_rebuilt_nodes(&old, at);
         }
-        let is_from_consul = restore & 0xffff == 0xc0c0;
+        let is_from_consul = matches!(restore & 0xffff, 0xc0c0 | 0xc0c4);
         if !is_in_place && is_clocked && !is_from_consul {
             self.restores.min_token_index = at;
         }
@@ -277,6 +277,24 @@ impl StateModel {
         }
 
         for (key, newer) in &old.rows {
+            let is_plain = |model: &StateModel| {
+                model.rows.get(key).is_none_or(|row| row.holder.is_none())
+                    && !model.timers.contains_key(&Timer::Key(key.clone()))
+            };
+            let is_semaphore = newer.flags == SEMAPHORE_FLAGS && key.ends_with(b"/.lock");
+            if is_semaphore
+                && old.restores.format >= FormatLevel::new(8)
+                && is_plain(old)
+                && is_plain(self)
+                && self.rows.get(key) != Some(newer)
+            {
+                let kept = Row {
+                    modified: at,
+                    ..newer.clone()
+                };
+                self.rows.insert(key.clone(), kept);
+            }
+
             if let Some(row) = self.rows.get_mut(key)
                 && row.locks < newer.locks
             {

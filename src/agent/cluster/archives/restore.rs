@@ -14,8 +14,9 @@ use muster_model::simulation::{bound, reached};
 use muster_model::{FormatLevel, Index};
 use muster_route::admission::WriteSource;
 use muster_runtime::{FileCursor, Runtime};
+use muster_state::acl::AclRestoreReport;
 use muster_state::archive::{ArchiveError, ArchiveReader, Meta, section_needs};
-use muster_state::{Command, RestoreCommand};
+use muster_state::{Command, Reply, RestoreCommand, RestoreOptions};
 use std::io::{self, BufReader};
 use std::sync::Arc;
 
@@ -41,8 +42,9 @@ impl<R: Runtime> SnapshotArchives<R> {
         &self,
         context: CallContext<'_>,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
+        revives_tokens: bool,
         clock: &RequestClock,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<AclRestoreReport>, Refusal> {
         let temp_file = take_in::<R>(&self.temp_files, body, clock).await?;
         let datacenter = context
             .datacenter
@@ -74,20 +76,27 @@ impl<R: Runtime> SnapshotArchives<R> {
         }
 
         let random = u128::from(R::random()) << 64 | u128::from(R::random());
-        let restore = RestoreCommand::new_id(random, matches!(source, RestoreSource::Converted(_)));
+        let options = RestoreOptions {
+            is_import: matches!(source, RestoreSource::Converted(_)),
+            revives_tokens,
+        };
+        let restore = options.id(random);
         tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
         match self
             .send_state(context, source, restore, meta.size, clock)
             .await
         {
-            Ok(index) => {
+            Ok((index, reply)) => {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
                 if in_force < FormatLevel::FENCED_RESTORES {
                     tracing::warn!(
                         "the upgrade is not finalized, so the snapshot's locks and fencing tokens are valid again: restart the programs that hold locks"
                     );
                 }
-                Ok(())
+                Ok(match reply {
+                    Reply::Restored(report) => Some(*report),
+                    _ => None,
+                })
             }
             Err(refusal) => {
                 // If the abort is lost too, the leader discards the restore after a timeout.
@@ -108,7 +117,7 @@ impl<R: Runtime> SnapshotArchives<R> {
         restore: u128,
         bytes: u64,
         clock: &RequestClock,
-    ) -> Result<Index, Refusal> {
+    ) -> Result<(Index, Reply), Refusal> {
         // A step is repeated until the request's deadline, so that an election does not waste the pieces before it.
         self.restore_step(context, RestoreCommand::Begin { restore, bytes }, clock)
             .await?;
@@ -145,13 +154,13 @@ impl<R: Runtime> SnapshotArchives<R> {
         context: CallContext<'_>,
         step: RestoreCommand,
         clock: &RequestClock,
-    ) -> Result<Index, Refusal> {
+    ) -> Result<(Index, Reply), Refusal> {
         let (index, reply) = self.router.write_restore_step(context, step, clock).await?;
         clock.note_progress(R::now());
 
         let rejected = |why| Refusal::Refused(format!("failed to restore snapshot: {why}"));
-        reply.settled().map_err(rejected)?;
-        Ok(index)
+        reply.clone().settled().map_err(rejected)?;
+        Ok((index, reply))
     }
 }
 

@@ -63,8 +63,14 @@ async fn restore<B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     call.activity.grow_buffer(MAX_BUFFER_BYTES);
     let parts = stream::poll_fn(|cx| body.poll_chunk(cx)).map_err(|error| error.to_string());
-    call.backend
-        .restore_snapshot(call.requester, parts, call.dc(), &call.activity.clock)
-        .await?;
-    Ok(reply::empty(StatusCode::OK))
+    let revives_tokens = call.params.switch("revive-tokens");
+    let clock = &call.activity.clock;
+
+    let restoring =
+        call.backend
+            .restore_snapshot(call.requester, parts, call.dc(), revives_tokens, clock);
+    Ok(match restoring.await? {
+        Some(report) => reply::json(call.layout, &report),
+        None => reply::empty(StatusCode::OK),
+    })
 }

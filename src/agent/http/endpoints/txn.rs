@@ -54,6 +54,7 @@ async fn change<R: Runtime, B: Backend>(
             | Outcome::Acl(_)
             | Outcome::Auth(_)
             | Outcome::Created(_)
+            | Outcome::Restored(_)
             | Outcome::UnlistedTxn(_)
             | Outcome::Superseded { .. },
         ) => Err(unexpected_response()),

@@ -583,8 +583,9 @@ impl Backend for Local {
         _: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         _dc: Option<String>,
+        _revives_tokens: bool,
         _: &RequestClock,
-    ) -> Result<(), RequestError> {
+    ) -> Result<Option<muster_state::acl::AclRestoreReport>, RequestError> {
         self.delay(|it| it.others).await;
         let parts: Vec<Result<Bytes, String>> = body.collect().await;
         let bytes = parts
@@ -593,7 +594,7 @@ impl Backend for Local {
             .map_err(RequestError::Refused)?
             .concat();
         self.note(format!("restore {}", String::from_utf8_lossy(&bytes)));
-        Ok(())
+        Ok(None)
     }
 
     async fn fail_over(

@@ -144,7 +144,6 @@ impl WebUi {
 
 /// Decides, before its body is read, whether a request is served.
 fn admit(host: &dyn WebHost, head: &Parts) -> Result<(), ApiError> {
-    browser::check_host(&head.headers, &host.settings().live.load())?;
     match head.method {
         _ if host.settings().is_blocked(head.uri.path().as_bytes()) => Err(fetch::blocked()),
         Method::GET | Method::HEAD => Ok(()),

@@ -48,21 +48,13 @@ impl<R: Runtime> ConfiguredWatches<R> {
                     .entry("Content-Type".to_owned())
                     .or_insert_with(|| vec!["application/json".to_owned()]);
                 let setting = ProbeSetting::at(self.docker.clone());
-                // Webhooks carry their secret in the query string, so it is not logged.
-                let query = request
-                    .url
-                    .find('?')
-                    .map(|start| request.url[start..].to_owned());
                 let verdict =
                     muster_checks::run::<R>(&Probe::Http(*request), *timeout, OUTPUT, &setting)
                         .await;
                 if verdict.status != CheckStatus::Passing {
-                    let output = query.map_or(verdict.output.clone(), |query| {
-                        verdict.output.replace(&query, "?***")
-                    });
                     tracing::warn!(
                         watch = watch.target.label(),
-                        output,
+                        output = verdict.output,
                         "watch HTTP handler failed"
                     );
                 }

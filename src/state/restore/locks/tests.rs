@@ -3,10 +3,13 @@ use crate::restore::tests::{same_tables, steps};
 use crate::sessions::{Behavior, SessionSpec};
 use crate::timers::{Expiry, Timer, since};
 use crate::{
-    CatalogCommand, Command, KvCommand, NodeUpdate, Reply, SessionCommand, Stamped, State,
+    CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, SessionCommand, Stamped,
+    State,
 };
 use bytes::Bytes;
-use muster_model::{FormatLevel, Index, Key, LockToken, NodeId, NodeName, SessionId, Timestamp};
+use muster_model::{
+    FormatLevel, Index, Key, LockToken, NodeId, NodeName, SEMAPHORE_FLAGS, SessionId, Timestamp,
+};
 use proptest::prelude::proptest;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -288,7 +291,11 @@ fn a_snapshot_of_consul_keeps_its_tokens_and_later_ones_follow_the_clock() {
 
     let mut new = LockingCluster::at(FormatLevel::NEWEST);
     new.now = Timestamp::from_unix_nanos(1_800_000_000 * 1_000_000_000);
-    new.restore_as(crate::RestoreCommand::new_id(5, true), &consul.state);
+    let import = crate::RestoreOptions {
+        is_import: true,
+        revives_tokens: false,
+    };
+    new.restore_as(import.id(5), &consul.state);
     assert!(is_valid(&new.state, &token));
     assert_eq!(new.lock("job", 1), Some(token));
 
@@ -392,4 +399,43 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn a_semaphore_keeps_its_present_holders() {
+    let list = |cluster: &mut LockingCluster, key: &str, holders: &'static str| {
+        cluster.apply(Command::Kv(KvCommand::Put {
+            key: Key::from(key),
+            value: Bytes::from(holders),
+            flags: SEMAPHORE_FLAGS,
+            condition: Condition::Always,
+        }));
+    };
+
+    let mut cluster = LockingCluster::at(FormatLevel::NEWEST);
+    cluster.lock("pool/a", 1);
+    list(&mut cluster, "pool/.lock", "a");
+    list(&mut cluster, "pool/other", "archived");
+    let archive = cluster.state.clone();
+
+    cluster.lock("pool/b", 2);
+    list(&mut cluster, "pool/.lock", "a b");
+    list(&mut cluster, "pool/other", "present");
+    list(&mut cluster, "young/.lock", "c");
+    cluster.restore(&archive);
+
+    let value = |key: &str| {
+        cluster
+            .state
+            .kv()
+            .get(key.as_bytes())
+            .unwrap()
+            .value
+            .to_vec()
+    };
+    assert_eq!(
+        ["pool/.lock", "young/.lock", "pool/other"].map(value),
+        ["a b", "c", "archived"].map(str::as_bytes)
+    );
+    assert_eq!(cluster.delay_seconds("pool/b"), Some(2));
 }
