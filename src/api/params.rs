@@ -38,6 +38,7 @@ const SWITCHES: &[&str] = &[
     "raw",
     "recurse",
     "replace-existing-checks",
+    "revive-tokens",
     "sequence",
     "stale",
     "stream",

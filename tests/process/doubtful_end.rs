@@ -67,7 +67,6 @@ fn the_write_survives_although_a_quorum_without_it_starts_first() {
 }
 
 #[test]
-#[ignore = "long tier"]
 fn an_only_server_cuts_the_record_off_at_once() {
     let site = Site::new("doubtful-end-alone");
     let mut server = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();

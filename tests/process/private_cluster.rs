@@ -92,7 +92,6 @@ impl Internet {
 }
 
 #[test]
-#[ignore = "long tier"]
 fn a_public_source_gets_no_gossip_rpc_or_recursion_until_the_advice_is_followed() {
     if !has_namespaces() || !has_programs(&["dig", "curl"]) {
         return;
@@ -136,7 +135,9 @@ fn a_member_that_was_joined_from_inside_is_served() {
     let _server = internet.server(&[]);
     let _stranger = internet.stranger();
 
-    assert!(internet.inside.ask(&["join", PUBLIC]).status.success());
+    internet.until("it is joined", || {
+        internet.inside.ask(&["join", PUBLIC]).status.success()
+    });
     internet.await_stranger_reads();
     assert_eq!(internet.dns_status("www.example.org"), "SERVFAIL");
 }

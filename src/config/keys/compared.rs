@@ -191,6 +191,7 @@ mod tests {
             "only Muster has them",
             &[
                 "acl.lenient_rules",
+                "dns_config.allow_recursion_from",
                 "dns_config.prefer",
                 "dns_config.response_rate_limit",
                 "dns_config.srv_weight_factor",
