@@ -178,7 +178,7 @@ fn a_login_gets_what_its_rules_bind_until_it_or_its_method_ends() {
         ),
         (403, String::new())
     );
-    server.prints(ROOT, "snapshot restore", &[&file("archive")]);
+    server.prints(ROOT, "snapshot restore -revive-tokens", &[&file("archive")]);
     agent.prints(&second, "logout", &[]);
     assert_eq!(registers(&login(), "web"), 200);
     assert!(!(server.said() + &agent.said()).contains(&bearer));

@@ -665,7 +665,7 @@ impl RandomRequest<'_> {
             ("PUT", "snapshot", "$archive(dc1)"),
             ("PUT", "snapshot", "$damaged(dc1)"),
             ("PUT", "snapshot?dc=dc2", "$archive(dc1)"),
-            ("PUT", "snapshot?dc=dc2", "$archive(dc1)"),
+            ("PUT", "snapshot?dc=dc2&revive-tokens", "$archive(dc1)"),
             ("PUT", "snapshot?dc=dc3", "$archive(dc2)"),
         ]);
         Op::Request(method.into(), format!("/v1/{path}").into(), body.into())
