@@ -370,6 +370,15 @@ fn an_abandoned_recovery_gets_neither_the_servers_nor_the_clients_of_the_running
             server.kill();
         }
     }
+
+    // A client agent gives a history up only when gossip has declared its servers failed.
+    let has_failed = || {
+        let members = cluster.client.json("/v1/agent/members");
+        members.is_some_and(|members| members[0]["Status"] == 4)
+    };
+    eventually("n1 has failed", LONG, has_failed, || cluster.said());
+    await_env(&cluster.client, "live");
+
     cluster.servers[2].start();
     await_env(&cluster.servers[2], "live");
 
