@@ -1,17 +1,19 @@
 //! Real agents answer in time when a disk or a client stalls, and wait for a client that is only slow.
 
-use super::preload::preload;
+use super::hosts::Host;
 use super::{Agent, LONG, SOON, Site, eventually, text};
 use crate::http::{self, Answer, Request};
 use muster_agent::http::route_permissions;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::fs;
 use std::io::{BufReader, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
 use std::thread;
 use std::time::{Duration, Instant};
+use test_support::agent::AgentLauncher;
 use test_support::skip::{has, has_namespaces, has_programs};
 
 const SHORT_HOLD: &str = r#"-hcl=performance { rpc_hold_timeout = "1s" }"#;
@@ -204,79 +206,81 @@ fn a_restore_may_take_longer_than_the_deadline_while_it_moves() {
     assert_eq!(server.value("up").as_deref(), Some("1"));
 }
 
-/// Once the file `SLOW` exists, the RPC port receives 1 Mbit/s, the least that is supported.
-const SLOW_RPC: &str = r#"
-#include <arpa/inet.h>
-ssize_t recv(int fd, void *bytes, size_t room, int flags) {
-    struct sockaddr_in own = {0};
-    socklen_t size = sizeof own;
-    getsockname(fd, (struct sockaddr *) &own, &size);
+/// Limits a link to the least bandwidth that is supported.
+const NARROW: &str = "root tbf rate 1mbit burst 4k latency 1s";
 
-    ssize_t got = syscall(SYS_recvfrom, fd, bytes, room, flags, 0, 0);
-    if (got > 0 && ntohs(own.sin_port) == 8300 && access(getenv("SLOW"), F_OK) == 0) usleep(got * 8);
-    return got;
+/// The response of the agent on `host`. With `upload`, the request is a `PUT` of that file.
+fn curl(host: &Host, path: &str, upload: Option<&Path>) -> Output {
+    let mut command = host.command("curl");
+    command.args(["--silent", "--fail-with-body", "--max-time", "120"]);
+    if let Some(file) = upload {
+        command.arg("--upload-file").arg(file);
+    }
+    command.arg(format!("http://127.0.0.1:8500{path}"));
+    command.output().expect("curl runs")
 }
-"#;
 
 #[test]
 #[ignore = "long tier"]
 fn one_step_of_a_restore_may_take_longer_than_the_deadline_on_a_slow_link() {
-    let site = Site::new("restore-on-a-slow-link");
-    let slow = site.folder.join("slow");
-    let join = format!("-retry-join={}", site.address(1));
-    let large_limit = "-hcl=limits { txn_max_req_len = 4194304 }";
-    let flags = [
-        "-server",
-        "-bootstrap-expect=2",
-        &join,
-        SHORT_HOLD,
-        large_limit,
-    ];
-
-    let mut servers = [1, 2].map(|n| site.agent(n, &flags));
-    for server in &mut servers {
-        if !cfg!(target_os = "linux") || !preload(&site, server, SLOW_RPC) {
-            return;
-        }
-        server.variables.push(("SLOW", slow.display().to_string()));
+    let probe = format!("unshare --net tc qdisc add dev lo {NARROW}");
+    if !has_namespaces() || !has_programs(&["curl", "tc"]) || !has("a token bucket filter", &probe)
+    {
+        return;
     }
-    servers.iter_mut().for_each(Agent::start);
-    await_cluster(&servers[0]);
+    let site = Site::new("restore-on-a-slow-link");
+    let hosts = Host::pair("slow-restore").expect("two hosts");
+    let logs = [0, 1].map(|at| site.folder.join(format!("n{at}.log")));
+    let said = |at: usize| fs::read_to_string(&logs[at]).unwrap_or_default();
+
+    let _servers = [0, 1].map(|at| {
+        let name = format!("n{at}");
+        AgentLauncher::through(hosts[at].muster())
+            .flags(hosts[at].flags(&name, &site.folder.join(&name)))
+            .flags(["-server", "-bootstrap-expect=2", SHORT_HOLD])
+            .flags(["-hcl=limits { txn_max_req_len = 4194304 }"])
+            .flags([format!("-retry-join={}", hosts[0].address)])
+            .log_to(&logs[at])
+            .start()
+    });
 
     // After this, the next entry is the test's.
-    for server in &servers {
-        let is_synced = || server.said().contains("Synced node info");
-        eventually("it is registered", LONG, is_synced, || server.said());
+    for at in [0, 1] {
+        let is_synced = || said(at).contains("Synced node info");
+        eventually("it is registered", LONG, is_synced, || said(at));
     }
+    let leader = text(&curl(&hosts[0], "/v1/status/leader", None).stdout);
+    let is_leader = |host: &&Host| leader.contains(&host.address);
+    let leader = hosts.iter().find(is_leader).expect("one of them");
 
-    let leader = servers[0].json("/v1/status/leader").expect("a leader");
-    let is_leader = |it: &&Agent| leader == format!("{}:8300", it.address);
-    let leader = servers.iter().find(is_leader).expect("one of them");
-    let restore = Request {
-        method: "PUT".to_owned(),
-        body: Some(archive_of(leader)),
-        ..Request::get("/v1/snapshot", LONG + DEADLINE)
-    };
+    let archive = site.folder.join("archive");
+    fs::write(&archive, curl(leader, "/v1/snapshot", None).stdout).expect("written");
 
     // An entry of 2.1 MB is ahead of the restore's first step for 17 s.
     let value = "eHh4".repeat(140_000);
     let set = |n| json!({"KV": {"Verb": "set", "Key": format!("big/{n}"), "Value": value}});
-    let transaction = Value::from_iter((0..5).map(set)).to_string();
+    let transaction = site.folder.join("transaction");
+    fs::write(&transaction, Value::from_iter((0..5).map(set)).to_string()).expect("written");
+
+    let mut narrowing = leader.command("tc");
+    narrowing.args(format!("qdisc add dev wire {NARROW}").split(' '));
+    assert!(narrowing.status().expect("tc runs").success());
+
     let last_index = || {
-        let own = leader.json("/v1/agent/self").expect("it answers");
+        let own = curl(leader, "/v1/agent/self", None).stdout;
+        let own: Value = serde_json::from_slice(&own).expect("JSON");
         own["Stats"]["raft"]["last_log_index"].clone()
     };
     let before = last_index();
-    std::fs::write(slow, "").expect("written");
 
     thread::scope(|scope| {
-        scope.spawn(|| leader.call("PUT", "/v1/txn", Some(&transaction), LONG));
+        scope.spawn(|| curl(leader, "/v1/txn", Some(&transaction)));
         let is_in_log = || last_index() != before;
-        eventually("the log has it", LONG, is_in_log, || leader.said());
+        eventually("the log has it", LONG, is_in_log, || said(0));
 
         let began = Instant::now();
-        let answer = http::call(&leader.http, &restore).expect("a response");
-        assert_eq!(answer.status, 200, "{}", text(&answer.body));
+        let restored = curl(leader, "/v1/snapshot", Some(&archive));
+        assert!(restored.status.success(), "{}", text(&restored.stdout));
         assert!(began.elapsed() > DEADLINE, "the link was slow");
     });
 }
@@ -310,7 +314,7 @@ fn a_restore_that_loses_its_quorum_midway_is_answered_in_time() {
     eventually("the restore", LONG, has_begun, || first.said());
     drop(second);
 
-    let lost = std::time::Instant::now();
+    let lost = Instant::now();
     let answer = restoring.join().expect("no panic").expect("a response");
     assert_eq!(
         answer.header("X-Muster-Outcome"),
