@@ -1,6 +1,6 @@
 //! What a search runs unless it is told otherwise: both tiers and the scripts, weighted by their cost.
 
-use super::{ALL, CORE, KUBERNETES, MIGRATIONS, Scenario};
+use super::{ALL, CORE, KUBERNETES, MIGRATIONS, ROTTEN_END, Scenario};
 
 /// A generated scenario takes about a CPU second for a seed.
 const GENERATED_PLACES: usize = 1;
@@ -37,7 +37,11 @@ const PLACES: &[(&str, usize)] = &[
 pub(crate) fn default_mix() -> Vec<Scenario> {
     // Each scenario's places are spread evenly, so that a short search has the same shares as a long one.
     let mut places = Vec::new();
-    for scenario in ALL.iter().copied().chain([MIGRATIONS, KUBERNETES, CORE]) {
+    for scenario in ALL
+        .iter()
+        .copied()
+        .chain([MIGRATIONS, KUBERNETES, CORE, ROTTEN_END])
+    {
         let count = places_of(&scenario);
         let offset = places.len();
         places.extend((0..count).map(|n| ((n * 1_000 + offset * 31 % 1_000) / count, scenario)));

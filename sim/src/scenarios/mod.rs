@@ -336,6 +336,10 @@ const HEALED_QUORUMS: Scenario =
 const OLD_DISKS: Scenario = narrowed("old-disks", &integrity::PROFILE, &[FaultKind::Revert])
     .about("servers' disks go back in time: nothing may be lost");
 
+const ROTTEN_END: Scenario = with_script("rotten-end", |_| Box::pin(disks::rotten_end())).about(
+    "a bit flips in a log's last record while its only other copy is down: the write must survive",
+);
+
 const MIGRATIONS: Scenario = preset("migrations", &chaos::MIGRATIONS)
     .about("chaos during a live migration, with faults in both clusters");
 
@@ -366,7 +370,7 @@ impl Scenario {
         ALL.iter()
             .copied()
             .chain([STEADY, PRIMARY_GONE, CORE, MIGRATIONS])
-            .chain([DEADLINES, RESTORES, HEALED_QUORUMS, OLD_DISKS])
+            .chain([DEADLINES, RESTORES, HEALED_QUORUMS, OLD_DISKS, ROTTEN_END])
             .chain([KUBERNETES, LARGE_KUBERNETES])
             .chain(ALIASES)
             .find(|scenario| scenario.name == name)

@@ -12,7 +12,8 @@
 //! nobody in the highest term that the witnesses know, so that it grants no other in a term that has had a leader.
 //!
 //! A *doubtful* end is probably a torn write, for which no witness may ever come. The server takes the newest log once
-//! all voters have answered, or it has waited long enough.
+//! all voters have answered, or it has waited long enough. That record may also have been a vote, so it takes the
+//! highest term too.
 
 use super::messages::LogReport;
 use super::outline::{LogOutline, LogPoint};
@@ -69,16 +70,18 @@ impl RebuildPlan<'_> {
 
     /// The highest term in which it can have cast a vote that counts. `None` while that is unknown.
     pub(super) fn term(&self) -> Option<u64> {
+        let highest = self.reports().map(|report| report.term).max();
         if !self.own.is_vote_lost {
-            return Some(self.own.term);
+            // The doubtful record may have been a vote.
+            return match self.is_end_doubtful {
+                true => highest,
+                false => Some(self.own.term),
+            };
         }
 
         // If the others have lost their votes too, they have restarted, and a term that none recalls left no trace.
         let is_known = self.have_all_answered() || self.has_witnesses(|peer| !peer.is_vote_lost);
-        self.reports()
-            .map(|report| report.term)
-            .max()
-            .filter(|_| is_known)
+        highest.filter(|_| is_known)
     }
 
     fn has_witnesses(&self, is_reliable: impl Fn(&LogReport) -> bool) -> bool {
@@ -201,6 +204,13 @@ mod tests {
         let later = |logs| plan_with(logs, |it| it.is_end_doubtful = true);
         assert_eq!(later(&["11", "1"]), ("11".to_owned(), Some(1)));
         assert_eq!(later(&["11", "111"]).0, "111 11");
+    }
+
+    #[test]
+    fn a_doubtful_end_may_hide_a_vote_in_the_highest_term() {
+        let logs = ["11", "11", "113"];
+        assert_eq!(plan(&logs).1, Some(1));
+        assert_eq!(plan_with(&logs, |it| it.is_end_doubtful = true).1, Some(3));
     }
 
     #[test]

@@ -233,10 +233,15 @@ impl SegmentSeal {
             .is_some_and(|rest| rest.starts_with(&self.next_note()))
     }
 
-    pub(super) fn checksum(&self, rest: &[u8]) -> u32 {
+    fn hasher(&self) -> crc32fast::Hasher {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&self.secret.to_le_bytes());
         hasher.update(&self.number.to_le_bytes());
+        hasher
+    }
+
+    pub(super) fn checksum(&self, rest: &[u8]) -> u32 {
+        let mut hasher = self.hasher();
         hasher.update(rest);
         hasher.finalize()
     }
@@ -267,6 +272,38 @@ impl SegmentSeal {
         let sealed = bytes.get(4..HEADER + length)?;
         (self.checksum(sealed) == u32_at(bytes, 0)).then_some((record, length))
     }
+
+    /// Whether one flipped bit explains why the checksum of the record at the start of `bytes` is wrong.
+    pub(super) fn is_one_bit_off(&self, bytes: &[u8]) -> bool {
+        let Some(rest) = bytes.get(8..) else {
+            return false;
+        };
+        let (stored, stated) = (u32_at(bytes, 0), u32_at(bytes, 4));
+        let error_with = |length: u32| {
+            let mut hasher = self.hasher();
+            hasher.update(&length.to_le_bytes());
+            hasher.update(rest.get(..HEADER - 8 + length as usize)?);
+            Some(hasher.finalize() ^ stored)
+        };
+
+        // A bit of the length also changes what the checksum covers.
+        if (0..u32::BITS).any(|bit| error_with(stated ^ (1 << bit)) == Some(0)) {
+            return true;
+        }
+
+        let bits = 8 * (HEADER + stated as usize);
+        error_with(stated).is_some_and(|error| one_bit_errors().take(bits).any(|it| it == error))
+    }
+}
+
+/// How a stored checksum differs from the computed one after a flip of each of its own bits, and then of each bit of
+/// the data, the last first. A CRC is linear, so that does not depend on the data.
+fn one_bit_errors() -> impl Iterator<Item = u32> {
+    const REVERSED_POLYNOMIAL: u32 = 0xedb8_8320;
+
+    std::iter::successors(Some(1 << 31), |error: &u32| {
+        Some((error >> 1) ^ ((error & 1) * REVERSED_POLYNOMIAL))
+    })
 }
 
 /// No real log reaches this sequence number or index, so a record that claims it is invalid.

@@ -23,7 +23,7 @@ use super::format::{
     HEADER, HeaderError, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name,
 };
 use super::live::LiveLog;
-use muster_model::simulation::is_planted;
+use muster_model::simulation::{if_planted, is_planted};
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
@@ -260,7 +260,7 @@ impl LogScan {
                 self.beyond.clear();
             }
             (Some(_), found) => {
-                self.is_doubtful |= is_doubtful(bytes, RECORDS as usize, self.next);
+                self.is_doubtful |= is_doubtful(seal, bytes, RECORDS as usize, self.next);
                 let has_no_records = self.search(&seal, records)? && found.is_none();
                 // A power loss can keep a segment's note and drop its records. As a spare it would
                 // claim a successor that may never be created.
@@ -342,7 +342,7 @@ impl LogScan {
         });
         let rest = bytes.get(offset..).unwrap_or_default();
         self.torn = used_length(rest) > 0;
-        self.is_doubtful = is_doubtful(bytes, offset, self.next);
+        self.is_doubtful = is_doubtful(*seal, bytes, offset, self.next);
         if self.torn {
             // The torn record may have been the next entry.
             if let Some((record, _)) =
@@ -405,7 +405,9 @@ impl LogScan {
     }
 
     /// Ends the scan and returns the recovered log.
-    pub fn finish(self) -> Result<Recovered, LogDamage> {
+    pub fn finish(mut self) -> Result<Recovered, LogDamage> {
+        if_planted!("damage-as-tail" => (self.marked, self.is_doubtful) = (0, false));
+
         if let Some(missing) = self.live.missing() {
             let file = file_name(
                 self.first_segment

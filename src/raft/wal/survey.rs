@@ -124,9 +124,12 @@ fn precedes_doubt(last: &SurveyedRecord, segments: &BTreeMap<u64, SurveyedSegmen
         (last.segment, last.end),
         (last.segment + 1, RECORDS as usize),
     ];
+    let sequence = last.header.sequence + 1;
+
     places.into_iter().any(|(number, offset)| {
         let segment = segments.get(&number);
-        segment.is_some_and(|it| is_doubtful(&it.bytes, offset, last.header.sequence + 1))
+        let sealed = segment.and_then(|it| Some((it.seal?, &it.bytes)));
+        sealed.is_some_and(|(seal, bytes)| is_doubtful(seal, bytes, offset, sequence))
     })
 }
 

@@ -378,9 +378,10 @@ pub const ALL: &[Planted] = &[
         .about("a leader whose disk hangs hands over although too few others can store a vote"),
     planted("unheard-founder", "rebuilt-founder", &["R22-one-founding"], 4)
         .about("a server with `bootstrap_expect = 1` forms a cluster although its join addresses have not answered"),
-    planted("unmarked-end", "core", &["R8-monotonic", "R9-acknowledged-is-committed", "R3-log-matching", "R4-leader-completeness"], 400)
-        .only(&[FaultKind::Rot, ProcessCrash])
+    planted("unmarked-end", "rotten-end", &["R9-acknowledged-is-committed"], 10)
         .about("damage to the last batch of a log passes for a torn write"),
+    planted("doubt-as-torn", "rotten-end", &["R9-acknowledged-is-committed"], 10)
+        .about("a damaged last record whose durable mark is lost is cut off without asking the other voters"),
     planted("late-failure", "return-in-stall", &["U11-health-by-evidence"], 6)
         .about("the leader proposes a node's failure into a stalled log, where it commits after the node has returned"),
     planted("pause-as-silence", "paused-leader", &["U11-health-by-evidence"], 12)

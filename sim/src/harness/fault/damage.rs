@@ -12,7 +12,7 @@ use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
 use crate::harness::run::current_plan;
 use muster_model::Index;
-use muster_raft::wal::{DURABLE_MARK, DurableMark, HEADER, RECORDS, RecordKind, claim};
+use muster_raft::wal::{DURABLE_MARK, HEADER, RECORDS, RecordKind, claim};
 use sim_plan::Feature;
 use sim_record::fault::RottingFile;
 use sim_record::observation::OnDisk;
@@ -133,14 +133,7 @@ pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: RottingFile, number: u32,
             if !is_down {
                 return Err(Withheld::NeededByQuorum);
             }
-            // A power loss may have dropped the mark, and the defect then looks like a torn write.
-            if !secure_mark(w, host) {
-                check_dispensable(w, host)?;
-            }
             check_witnesses(w, host)?;
-        }
-        if path == mark_path() && w.damage.files.iter().any(|it| it.host == host) {
-            return Err(Withheld::NeededByQuorum);
         }
         if let Some(entries) = &entries
             && let Err(why) = give_up(w, host, entries.clone())
@@ -182,6 +175,32 @@ pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: RottingFile, number: u32,
             at,
         });
         Ok(())
+    });
+}
+
+/// Flips a bit in the last record of a server that is down. The caller has made sure of another copy.
+///
+/// The length and the rest of the header get a share of their own, since they tell where the record is.
+pub(crate) fn flip_bit_in_last_record(host: HostId, rng: &mut Prng) {
+    const LENGTH_FIELD: Range<u64> = 4..8;
+
+    world::with(|w| {
+        let last = log_records(w, host).pop();
+        let LogRecord { path, bytes, .. } = last.expect("a server that has run has a log");
+        let parts = [LENGTH_FIELD, 0..HEADER as u64, 0..bytes.end - bytes.start];
+        let part = rng.pick(&parts).clone();
+        let offset = bytes.start + rng.within(part);
+
+        w.note(
+            Topic::Cluster,
+            format!("{host} has damage at byte {offset} of {path}, in its last record"),
+        );
+        w.host(host)
+            .disk_state
+            .spoil(&path, offset, Flaw::FlippedBit(rng.below(8) as u8))
+            .expect("it was listed");
+        w.damage.troubled.insert(host);
+        w.note_loss(host, OnDisk::Reverted);
     });
 }
 
@@ -279,21 +298,9 @@ fn check_dispensable(w: &World, host: HostId) -> Result<(), Withheld> {
     Ok(())
 }
 
-fn mark_path() -> String {
+/// Where a server keeps its durable mark.
+pub(crate) fn mark_path() -> String {
     format!("data/raft/{DURABLE_MARK}")
-}
-
-/// Whether a server's durable mark is intact and covers its whole log. It then survives a later power loss too.
-fn secure_mark(w: &mut World, host: HostId) -> bool {
-    let last = log_records(w, host).last().map(|record| record.sequence);
-    let disk = &mut w.host(host).disk_state;
-    let path = mark_path();
-    let Ok(bytes) = disk.content(&path) else {
-        return false;
-    };
-
-    let marked = DurableMark::parse(&bytes).map(|mark| mark.claimed_sequence());
-    marked == last && disk.flaws(&path).is_empty() && disk.damage(&path, 0, &bytes).is_ok()
 }
 
 /// A server may notice a lost end only if the others can replace its log. Before a cluster has formed, none can.

@@ -15,7 +15,7 @@ use muster_assembly::ShutdownMode;
 use muster_config::Config;
 use muster_model::{IncidentKind, NodeId};
 use muster_raft::peers_file::{LeaderProbe, PeerTestimony};
-use muster_raft::wal::{OpenWalError, Options, Wal, WalStorage};
+use muster_raft::wal::{DoubtfulEnd, OpenWalError, Options, Wal, WalStorage};
 use muster_raft::{
     Consistency, LogRebuild, LogSetup, Observer, OpenError, Raft, RpcPeers, Safeguards, method,
 };
@@ -165,6 +165,8 @@ struct Starting {
 enum OpenFailure {
     /// Other servers can repair it.
     Damage(String),
+    /// The last record is torn or damaged, and other servers may have it.
+    Doubt,
     Other(String),
 }
 
@@ -173,9 +175,11 @@ impl Starting {
         RpcPeers::new(self.pool.clone(), Arc::new(|_| None))
     }
 
-    async fn try_open(&self) -> Result<Raft<Sim>, OpenFailure> {
-        let log = match Wal::<Sim>::open(self.disk.clone(), Options::default()).await {
+    async fn try_open(&self, doubtful_end: DoubtfulEnd) -> Result<Raft<Sim>, OpenFailure> {
+        let opening = Wal::<Sim>::open_with(self.disk.clone(), Options::default(), doubtful_end);
+        let log = match opening.await {
             Ok(wal) => WalStorage::new(wal),
+            Err(OpenWalError::DoubtfulEnd) => return Err(OpenFailure::Doubt),
             Err(error @ OpenWalError::Damaged(_)) => {
                 return Err(OpenFailure::Damage(error.to_string()));
             }
@@ -218,14 +222,20 @@ impl Starting {
     }
 
     async fn open(&self, handler: &RpcHandler) -> Result<Raft<Sim>, String> {
+        let mut doubtful_end = DoubtfulEnd::Refuse;
         for _ in 0..=MAX_REBUILDS {
-            match self.try_open().await {
+            let needs_repair = match self.try_open(doubtful_end).await {
                 Ok(raft) => return Ok(raft),
                 Err(OpenFailure::Other(error)) => return Err(error),
                 Err(OpenFailure::Damage(damage)) => {
-                    self.incidents.record(IncidentKind::LogDamaged, damage)
+                    self.incidents.record(IncidentKind::LogDamaged, damage);
+                    true
                 }
-            }
+                Err(OpenFailure::Doubt) => {
+                    doubtful_end = DoubtfulEnd::CutOff;
+                    false
+                }
+            };
 
             let id = node_id(self.member.host);
             let rebuild =
@@ -242,7 +252,9 @@ impl Starting {
             let rebuilt = rebuild
                 .run(|| std::future::ready(addresses.clone()).boxed())
                 .await;
-            rebuilt.map_err(|error| error.to_string())?;
+            if needs_repair {
+                rebuilt.map_err(|error| error.to_string())?;
+            }
             handler.enter(ServerPhase::Opening);
         }
         Err("its repairs keep failing".to_owned())

@@ -1,14 +1,16 @@
-//! Scenarios about the log on disk: crashes, a full disk, truncation, and a snapshot that replaces it.
+//! Scenarios about the log on disk: crashes, a full disk, truncation, rot, and a snapshot that replaces it.
 
 mod cut_log;
 mod full_disk;
 mod log_recovery;
 mod replaced_log;
+mod rotten_end;
 
 pub use cut_log::cut_log;
 pub use full_disk::full_disk;
 pub use log_recovery::log_recovery;
 pub use replaced_log::replaced_log;
+pub use rotten_end::rotten_end;
 
 use crate::harness::script::until;
 use crate::harness::workload::{Connection, Reply};
