@@ -2,7 +2,7 @@
 
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
-use super::scope::{ReadRule, ReadScope};
+use super::scope::{ReadRule, ReadScope, WriteScope};
 use muster_config::DefaultPolicy;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -135,6 +135,30 @@ impl Authorizer {
         self.scope_by(resource, table.exact_at(&name).into_iter(), prefixes)
     }
 
+    /// The names of `resource` that may be written, among those whose lowercase form `matters`.
+    pub(super) fn write_scope(
+        &self,
+        resource: Resource,
+        matters: impl Fn(&str) -> bool,
+    ) -> WriteScope {
+        let table = &self.tables[resource as usize];
+        let caseless = self.caseless[resource as usize].as_deref();
+
+        WriteScope::new([table, caseless.unwrap_or(table)].map(|table| {
+            let exact = (0..table.exact.len()).filter(|at| {
+                let name = String::from_utf8_lossy(&table.exact[*at].0);
+                !name.is_ascii() || matters(&name.to_ascii_lowercase())
+            });
+            self.allowed_by(
+                resource.write(),
+                table,
+                exact,
+                0..table.prefixes.len(),
+                false,
+            )
+        }))
+    }
+
     /// The scope that the rules at these positions give, without those that repeat a less specific one.
     fn scope_by(
         &self,
@@ -142,8 +166,21 @@ impl Authorizer {
         exact: impl Iterator<Item = usize>,
         prefixes: impl Iterator<Item = usize>,
     ) -> ReadScope {
+        // A rule that repeats another here may still decide in the lowercased table.
+        let keeps_all = self.caseless[resource as usize].is_some();
         let table = &self.tables[resource as usize];
-        let is_readable = |disposition| self.decides(resource.read(), disposition);
+        self.allowed_by(resource.read(), table, exact, prefixes, keeps_all)
+    }
+
+    fn allowed_by(
+        &self,
+        permission: Permission,
+        table: &RuleTable,
+        exact: impl Iterator<Item = usize>,
+        prefixes: impl Iterator<Item = usize>,
+        keeps_all: bool,
+    ) -> ReadScope {
+        let allows = |disposition| self.decides(permission, disposition);
 
         let exact = exact.map(|at| {
             let (name, disposition) = &table.exact[at];
@@ -155,12 +192,10 @@ impl Authorizer {
             (RuleScope::Prefix, &rule.prefix, rule.disposition, inherited)
         });
 
-        // A rule that repeats another here may still decide in the lowercased table.
-        let keeps_all = self.caseless[resource as usize].is_some();
         let mut rules = Vec::new();
         for (scope, name, disposition, inherited) in exact.chain(prefixes) {
-            let is_allowed = is_readable(Some(disposition));
-            if keeps_all || is_allowed != is_readable(inherited) {
+            let is_allowed = allows(Some(disposition));
+            if keeps_all || is_allowed != allows(inherited) {
                 rules.push(ReadRule {
                     scope,
                     name: name.clone(),
@@ -168,7 +203,7 @@ impl Authorizer {
                 });
             }
         }
-        ReadScope::new(is_readable(None), rules)
+        ReadScope::new(allows(None), rules)
     }
 
     /// A key or prefix at or below `prefix` that may not be written; `None` if the whole tree may.

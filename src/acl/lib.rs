@@ -25,7 +25,7 @@ pub use rules::{
     Disposition, Rule, RuleScope, RulesError, UnknownWords, parse_rules, translate_legacy_rules,
     write_rules,
 };
-pub use scope::ReadScope;
+pub use scope::{ReadScope, WriteScope};
 pub use template::PolicyTemplate;
 
 use muster_model::AclId;

@@ -6,7 +6,7 @@ use super::compiled::compile;
 use super::grant::Grant;
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
-use super::scope::ReadScope;
+use super::scope::{ReadScope, WriteScope};
 use muster_config::DefaultPolicy;
 use muster_model::simulation::if_planted;
 use muster_model::{AclId, ErrorKind, Index, NodeName, Timestamp, quote};
@@ -56,6 +56,11 @@ pub enum Denial {
     /// another agent.
     #[error("{0}")]
     Invalid(String),
+    /// A server cannot tell yet what to allow. Unlike the others, this says nothing about the token.
+    #[error(
+        "this server has not learned the cluster's ACL mode yet: it must gossip with a majority of the servers, or have their acl block"
+    )]
+    UnknownMode,
 }
 
 impl Denial {
@@ -92,6 +97,7 @@ impl Denial {
         match self {
             Denial::NotFound => ErrorKind::TokenNotFound,
             Denial::Expired { .. } | Denial::Invalid(_) => ErrorKind::TokenInvalid,
+            Denial::UnknownMode => ErrorKind::Unavailable,
             Denial::Forbidden(_) => ErrorKind::PermissionDenied,
         }
     }
@@ -227,6 +233,14 @@ impl Rights {
     pub fn scope_of_service(&self, name: &str) -> ReadScope {
         let restriction = self.0.as_ref();
         restriction.map_or(ReadScope::ALL, |it| it.authorizer.scope_of_service(name))
+    }
+
+    /// The names of `resource` that may be written, among those whose lowercase form `matters`.
+    pub fn write_scope(&self, resource: Resource, matters: impl Fn(&str) -> bool) -> WriteScope {
+        let restriction = self.0.as_ref();
+        restriction.map_or(WriteScope::ALL, |it| {
+            it.authorizer.write_scope(resource, matters)
+        })
     }
 
     /// The same rules without their token, for a result that several tokens share.

@@ -25,6 +25,33 @@ pub(super) struct ReadRule {
     pub(super) is_readable: bool,
 }
 
+/// The writable names of one resource, among some that matter. Equal scopes mean equal permissions on those.
+///
+/// It has the names that the rules allow, and those that the lowercased rules allow.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WriteScope([ReadScope; 2]);
+
+impl WriteScope {
+    /// Every name.
+    pub const ALL: WriteScope = WriteScope([ReadScope::ALL, ReadScope::ALL]);
+
+    pub(super) fn new(scopes: [ReadScope; 2]) -> WriteScope {
+        let is_all = |rule: &ReadRule| {
+            rule.scope == RuleScope::Prefix && rule.name.is_empty() && rule.is_readable
+        };
+        WriteScope(scopes.map(|scope| match &scope.0 {
+            Some(only) if matches!(&only.rules[..], [rule] if is_all(rule)) => ReadScope::ALL,
+            Some(_) | None => scope,
+        }))
+    }
+
+    /// No name.
+    pub fn none() -> WriteScope {
+        let none = ReadScope::new(false, Vec::new());
+        WriteScope([none.clone(), none])
+    }
+}
+
 impl ReadScope {
     /// Every name.
     pub const ALL: ReadScope = ReadScope(None);
@@ -84,6 +111,18 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn equal_write_scopes_allow_the_same_names_that_matter(all in vec(authorizers(), 40)) {
+            let scope = |it: &Authorizer| it.write_scope(Resource::Service, |name| name == "web");
+            for (one, other) in all.iter().flat_map(|one| all.iter().map(move |other| (one, other))) {
+                let agree = |name: &str| {
+                    let [one, other] = [one, other].map(|it| it.allows(Resource::Service.write(), name.as_bytes()));
+                    one == other
+                };
+                assert!(scope(one) != scope(other) || ["web", "Web", "wEB"].into_iter().all(agree), "{one:?} {other:?}");
+            }
+        }
+
         #[test]
         fn equal_scopes_allow_the_same_names(all in vec(authorizers(), 40)) {
             for (one, other) in all.iter().flat_map(|one| all.iter().map(move |other| (one, other))) {

@@ -41,7 +41,7 @@ impl BackupSettings {
         self.is_dir_url().then(|| {
             format!(
                 "backup.dir {:?} must be a local directory, not a URL: copy the files there with backup.ship_command",
-                self.dir
+                muster_model::MaskedUrl(&self.dir.to_string_lossy()).to_string()
             )
         })
     }

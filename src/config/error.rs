@@ -1,5 +1,6 @@
 //! Configuration errors. All problems are reported at once, each with its key, value and rule.
 
+use super::keys::{Secrecy, secrecy_at};
 use muster_model::{Secret, without_credentials};
 use std::fmt;
 
@@ -52,14 +53,17 @@ fn hint(nearest: &Option<&'static str>) -> String {
 impl Problem {
     /// A value that breaks a rule. It is not shown if it may be a secret.
     pub(super) fn value(key: &str, value: impl fmt::Display, rule: impl Into<String>) -> Problem {
-        let is_secret = ["encrypt", "acl", "bootstrap_secret"].contains(&key)
-            || key.starts_with("acl.tokens")
-            || key.ends_with("token");
-        let is_secret = is_secret || (key.contains("_join") && value.to_string().contains("exec="));
+        let value = value.to_string();
+        let is_secret = match secrecy_at(key) {
+            Secrecy::Secret => true,
+            // A text that was cut may have lost what marks its credentials.
+            Secrecy::Address => value.contains("exec=") || value.ends_with("..."),
+            Secrecy::Public => false,
+        };
         let value = if is_secret {
             Secret::HIDDEN.to_owned()
         } else {
-            without_credentials(&value.to_string())
+            without_credentials(&value)
         };
         Problem::Value {
             key: key.to_owned(),

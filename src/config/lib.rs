@@ -66,7 +66,7 @@ pub use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
 pub use identity::{IdentityMode, IdentitySettings, IntroAuthorizer, check_sans};
 pub use keys::key_reference;
-pub use keys::{ComparedKey, Comparison, compared_keys};
+pub use keys::{ComparedKey, Comparison, Secrecy, compared_keys, key_secrecy};
 pub use load::UNREAD_FILES;
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
 pub use log::{LogFileSettings, LogOutputSettings, SyslogSettings};

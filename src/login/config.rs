@@ -7,7 +7,7 @@ use muster_config::definition::{
     self, DefinitionError, DefinitionValue, Dialect, Fields, ObjectShape, field,
 };
 use muster_join::discover::{CloudRequest, base_url};
-use muster_model::{Secret, quote, without_credentials};
+use muster_model::{MaskedUrl, Secret, quote, without_credentials};
 use muster_state::acl::AuthMethodSpec;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -144,11 +144,19 @@ impl JwtConfig {
 pub fn hide_credentials(spec: &mut AuthMethodSpec) {
     let mut config: Map<String, Value> =
         serde_json::from_str(spec.config.reveal()).unwrap_or_default();
-    for (_, value) in config
-        .iter_mut()
-        .filter(|(name, _)| name.eq_ignore_ascii_case("ServiceAccountJWT"))
-    {
-        *value = Secret::HIDDEN.into();
+    for (name, value) in &mut config {
+        let is_named = |field: &str| name.eq_ignore_ascii_case(field);
+        match value {
+            _ if is_named("ServiceAccountJWT") => *value = Secret::HIDDEN.into(),
+            Value::String(url)
+                if ["JWKSURL", "OIDCDiscoveryURL", "Host"]
+                    .into_iter()
+                    .any(is_named) =>
+            {
+                *url = MaskedUrl(url).to_string();
+            }
+            _ => {}
+        }
     }
     spec.config = Secret::new(&Value::Object(config).to_string());
 }

@@ -64,6 +64,8 @@ impl DoubleHash {
 
     fn check(&mut self, check: &Check) {
         self.add((check.folded_node(), check.id(), check.modify_index()));
+        // Whether it is masked changes without the index.
+        self.add(check.definition());
     }
 
     fn whole(&mut self, found: &WholeNode) {
@@ -153,7 +155,7 @@ impl Fingerprint {
             instance.checks.len(),
         ));
         for check in &instance.checks {
-            digest.add((check.id(), check.modify_index()));
+            digest.add((check.id(), check.modify_index(), check.definition()));
         }
         digest.finish()
     }

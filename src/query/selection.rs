@@ -48,11 +48,22 @@ impl Selection {
         list: &InstanceList,
         judge: impl Fn(&Instance) -> RowVerdict,
     ) -> Selection {
-        Selection(
-            self.paired_with(list)
-                .map(|(chunk, known)| known.cloned().unwrap_or_else(|| filtered(chunk, &judge)))
-                .collect(),
-        )
+        self.of_version_as(list, judge, |_| None)
+    }
+
+    /// The same, where a row that is taken gives way to its `substitute`, if it has one.
+    pub(crate) fn of_version_as(
+        &self,
+        list: &InstanceList,
+        judge: impl Fn(&Instance) -> RowVerdict,
+        substitute: impl Fn(&Instance) -> Option<Instance>,
+    ) -> Selection {
+        let chunks = self.paired_with(list).map(|(chunk, known)| {
+            known
+                .cloned()
+                .unwrap_or_else(|| filtered(chunk, &judge, &substitute))
+        });
+        Selection(chunks.collect())
     }
 
     /// The matching rows.
@@ -90,11 +101,17 @@ impl Selection {
     }
 }
 
-fn filtered(chunk: &Arc<InstanceChunk>, judge: impl Fn(&Instance) -> RowVerdict) -> FilteredChunk {
+fn filtered(
+    chunk: &Arc<InstanceChunk>,
+    judge: impl Fn(&Instance) -> RowVerdict,
+    substitute: impl Fn(&Instance) -> Option<Instance>,
+) -> FilteredChunk {
     visited(chunk.rows.len());
 
     let verdicts: Vec<RowVerdict> = chunk.rows.iter().map(judge).collect();
-    let taken = if verdicts.iter().all(|verdict| *verdict == RowVerdict::Taken) {
+    let is_whole = verdicts.iter().all(|verdict| *verdict == RowVerdict::Taken)
+        && chunk.rows.iter().all(|row| substitute(row).is_none());
+    let taken = if is_whole {
         Some(chunk.clone())
     } else {
         let rows = chunk
@@ -102,7 +119,8 @@ fn filtered(chunk: &Arc<InstanceChunk>, judge: impl Fn(&Instance) -> RowVerdict)
             .iter()
             .zip(&verdicts)
             .filter(|(_, verdict)| **verdict == RowVerdict::Taken);
-        InstanceChunk::of(rows.map(|(row, _)| row.clone()).collect())
+        let shown = |(row, _)| substitute(row).unwrap_or_else(|| Instance::clone(row));
+        InstanceChunk::of(rows.map(shown).collect())
     };
     FilteredChunk {
         source: Arc::downgrade(chunk),

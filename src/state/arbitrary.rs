@@ -80,6 +80,11 @@ fn a_check() -> impl Strategy<Value = CheckSpec> {
         .prop_map(|(id, service_id, status, output)| CheckSpec {
             status: CatalogStatus::parse(&status),
             service_id,
+            // Some hold a secret, which not every reader sees.
+            definition: match output.as_str() {
+                "y" => r#"{"HTTP":"http://web/?key=secret"}"#.to_owned(),
+                _ => String::new(),
+            },
             ..CheckSpec::of_node(&id, "a check", CheckStatus::Passing, &output)
         });
     prop_oneof![3 => own, 1 => Just(CheckSpec::serf_alive()), 1 => Just(CheckSpec::serf_failed())]

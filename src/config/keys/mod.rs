@@ -8,9 +8,12 @@ mod blocks;
 mod compared;
 mod ignored;
 mod reference;
+mod secrecy;
 
 pub use compared::{ComparedKey, Comparison, compared_keys};
 pub use reference::key_reference;
+pub(crate) use secrecy::secrecy_at;
+pub use secrecy::{Secrecy, key_secrecy};
 
 use super::flags::Flag;
 

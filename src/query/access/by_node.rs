@@ -3,6 +3,7 @@
 //! Example: a client watches `catalog/services?node-meta=rack:7` among 100,000 instances. A registration refilters only
 //! the instances of its node; the other nodes' contributions are cached.
 
+use super::definitions::DefinitionMask;
 use super::filter::filter_rows;
 use crate::{Answer, NodeScan, RowFilter, RowShape, Rows, SharedRows};
 use imbl::{OrdMap, OrdSet};
@@ -63,6 +64,7 @@ impl AnswerByNode {
         for node in changed.unwrap_or_else(|| scan.nodes(state)) {
             let (mut taken, seen) = scan.rows_of(state, &node, &chooser);
             filter_rows(&mut taken, rights);
+            DefinitionMask::new(state, rights).apply(&mut taken);
             // Names carry no node, and the filter has looked at the instances behind them.
             let is_hidden =
                 |row: &Arc<Node>| !rights.allows(Resource::Node.read(), row.spec.name.as_str());

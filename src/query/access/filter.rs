@@ -1,5 +1,6 @@
 //! ACL filtering: removes the rows that a token may not read.
 
+use super::definitions::masked_txn_row;
 use crate::{Instance, Rows, VisibleRows, WholeNode};
 use muster_acl::{Resource, Rights};
 use muster_login::hide_credentials;
@@ -108,6 +109,11 @@ pub fn filter_txn(reply: &mut TxnReply, rights: &Rights) -> bool {
     let (TxnReply::Done(rows), sees) = (reply, Visibility::of(rights)) else {
         return false;
     };
+    for row in &mut *rows {
+        if let Some(masked) = masked_txn_row(row, rights) {
+            *row = masked;
+        }
+    }
     keep(rows, |row| sees.txn_row(row))
 }
 

@@ -5,6 +5,7 @@
 mod by_key;
 mod by_node;
 mod catalog;
+mod definitions;
 mod filter;
 #[cfg(test)]
 mod hiding_tests;
@@ -20,6 +21,7 @@ mod write;
 
 pub(crate) use by_key::{AnswerByKey, PrefixChanges};
 pub use by_node::AnswerByNode;
+pub(crate) use definitions::DefinitionScope;
 pub use filter::{filter_rows, filter_txn};
 pub use outage::rights_in_outage;
 pub use read::KEY_LIST;

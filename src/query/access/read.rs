@@ -1,5 +1,6 @@
 //! Executes a query for a token: denies it, or returns the rows that the token may see.
 
+use super::definitions::DefinitionMask;
 use super::filter::{Visibility, filter_rows};
 use super::txn_rows::{TxnResultLimits, answer_txn};
 use crate::browse::{Browse, BrowseSubject};
@@ -251,6 +252,7 @@ impl RestrictedRead<'_> {
         if_planted!("filter-before-hiding" => answer = query.answer(self.state));
         answer.filtered |= filter_rows(&mut answer.rows, self.rights)
             || !self.rights.reads_catalog() && self.hides_rows(query);
+        DefinitionMask::new(self.state, self.rights).apply(&mut answer.rows);
         answer
     }
 

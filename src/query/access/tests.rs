@@ -39,7 +39,7 @@ pub(crate) fn rights(rules: &str) -> Rights {
     )
 }
 
-fn apply(state: &mut State, command: Command) {
+pub(super) fn apply(state: &mut State, command: Command) {
     state
         .apply(
             state.last_change() + 1,
@@ -55,7 +55,7 @@ fn apply(state: &mut State, command: Command) {
         .unwrap();
 }
 
-fn register(node: &str, rest: &str) -> Command {
+pub(super) fn register(node: &str, rest: &str) -> Command {
     Command::Catalog(
         registration::parse_registration(
             format!(r#"{{"Node":"{node}","Address":"10.0.0.1",{rest}}}"#).as_bytes(),
@@ -83,7 +83,7 @@ fn put(key: &str) -> Command {
     })
 }
 
-fn read(query: &Query, state: &State, rights: &Rights) -> Answer {
+pub(super) fn read(query: &Query, state: &State, rights: &Rights) -> Answer {
     answer_for(query, state, rights, &Unprotected).unwrap()
 }
 
@@ -381,7 +381,7 @@ impl ListFollower {
             }
         };
         let judged = self.selection.rows_to_judge(&list.instances);
-        let (answer, selection) = answer_from(&list, choice, rights, &self.selection);
+        let (answer, selection) = answer_from(&list, state, choice, rights, &self.selection);
         assert_eq!(answer, read(query, state, rights), "{query:?}");
         (self.list, self.selection) = (Some(list), selection);
         copied + judged

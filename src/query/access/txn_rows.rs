@@ -1,5 +1,6 @@
 //! Lists the rows of a transaction that a token may read. They are measured first, and collected only if they fit.
 
+use super::definitions::masked_txn_row;
 use super::filter::Visibility;
 use super::txn_reads::hide_txn_reads;
 use super::write::{authorize_txn_read, txn_errors};
@@ -53,6 +54,8 @@ impl TxnResultSize {
         for part in result.parts() {
             match part {
                 TxnResultPart::Row(row) if visible.txn_row(row) => {
+                    let masked = masked_txn_row(row, rights);
+                    let row = masked.as_ref().unwrap_or(row);
                     size.add(encoded_bytes(row, limits.max_encoded_bytes), limits)?;
                 }
                 TxnResultPart::Row(_) => size.has_hidden = true,
@@ -100,7 +103,9 @@ pub fn list_txn(
     let mut rows = Vec::with_capacity(size.rows);
     for part in result.parts() {
         match part {
-            TxnResultPart::Row(row) if visible.txn_row(row) => rows.push(row.clone()),
+            TxnResultPart::Row(row) if visible.txn_row(row) => {
+                rows.push(masked_txn_row(row, rights).unwrap_or_else(|| row.clone()));
+            }
             TxnResultPart::Row(_) => {}
             TxnResultPart::Tree(tree) => {
                 let mut has_hidden = false;

@@ -183,7 +183,8 @@ impl<'a> BrowsedCatalog<'a> {
 
     fn listed_check(&self, check: &Arc<Check>, changes: usize) -> ListedCheck {
         ListedCheck {
-            check: check.clone(),
+            // No page shows a definition.
+            check: self.state.checks().masked(check).unwrap_or(check).clone(),
             changes: self
                 .state
                 .histories()

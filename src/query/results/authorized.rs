@@ -80,9 +80,10 @@ impl AccessContext for ListAccess {
 }
 
 impl AuthorizedList {
-    /// For a read of a query that has an [extent](Query::extent), by a token with these `rights`.
+    /// For a read of a query that has an [extent](Query::extent), by a token with these `rights` in `state`.
     pub fn of_read(
         query: &Query,
+        state: &State,
         rights: Rights,
         key_list_policy: bool,
         purpose: ReadPurpose,
@@ -93,7 +94,8 @@ impl AuthorizedList {
         );
 
         let of_token = || ListScope::Token(RightsIdentity(rights.clone()), key_list_policy);
-        let scope = ListScope::of_names(query, &rights, key_list_policy).unwrap_or_else(of_token);
+        let scope =
+            ListScope::of_names(query, state, &rights, key_list_policy).unwrap_or_else(of_token);
 
         let query = query.clone();
         AuthorizedList {
@@ -147,7 +149,7 @@ impl AuthorizedList {
         let scope = match &query {
             // The query has the token's secret, so no other token shares it.
             Query::Acl(_) => ListScope::ALL,
-            _ => ListScope::of_names(&query, &rights, access.key_list_policy())?,
+            _ => ListScope::of_names(&query, state, &rights, access.key_list_policy())?,
         };
         let purpose = match view.confirmed_list() {
             Some(list) => ListPurpose::ConfirmedView(list.clone()),

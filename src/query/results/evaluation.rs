@@ -317,7 +317,7 @@ impl Evaluation {
                     _ => Selection::default(),
                 };
                 let list = self.service_list(&subject, state);
-                let (answer, selection) = answer_from(&list, choice, &rights, &before);
+                let (answer, selection) = answer_from(&list, state, choice, &rights, &before);
                 *memory = ListMemory::Selection(subject, selection);
                 (answer, before.rows_to_judge(&list.instances))
             } else if let Some(scan) = node_scan.filter(|_| has_memory) {

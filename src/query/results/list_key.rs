@@ -1,6 +1,6 @@
 //! What the results of different tokens have in common: a list, as far as a scope of permissions shows it.
 
-use crate::access::KEY_LIST;
+use crate::access::{DefinitionScope, KEY_LIST};
 use crate::{Query, catalog, health, prepared};
 use muster_acl::{ReadScope, Resource, Rights};
 use muster_model::Index;
@@ -18,8 +18,8 @@ pub(crate) struct ListKey {
 /// The permissions on which the rows of a list depend.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ListScope {
-    /// The readable nodes, and the readable services or keys.
-    Names(ReadScope, ReadScope),
+    /// The readable nodes, the readable services or keys, and the unmasked definitions of checks.
+    Names(ReadScope, ReadScope, DefinitionScope),
     /// All permissions of one token, and whether listing keys needs `key:list`. It orders lists by an address, so
     /// nothing may depend on their order.
     Token(RightsIdentity, bool),
@@ -50,11 +50,13 @@ impl Ord for RightsIdentity {
 }
 
 impl ListScope {
-    pub(super) const ALL: ListScope = ListScope::Names(ReadScope::ALL, ReadScope::ALL);
+    pub(super) const ALL: ListScope =
+        ListScope::Names(ReadScope::ALL, ReadScope::ALL, DefinitionScope::ALL);
 
     /// `None` if `rights` are denied the query, or if its rows depend on more than the readable names.
     pub(super) fn of_names(
         query: &Query,
+        state: &State,
         rights: &Rights,
         key_list_policy: bool,
     ) -> Option<ListScope> {
@@ -91,7 +93,8 @@ impl ListScope {
             names = ReadScope::ALL;
         }
 
-        Some(ListScope::Names(nodes, names))
+        let definitions = DefinitionScope::of(query, state, rights);
+        Some(ListScope::Names(nodes, names, definitions))
     }
 }
 

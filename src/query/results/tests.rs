@@ -45,7 +45,7 @@ impl Lists {
         rights: &Rights,
         (state, index): &(State, Index),
     ) -> (Answer, ListHold) {
-        let reader = AuthorizedList::of_read(query, rights.clone(), false, WATCHING);
+        let reader = AuthorizedList::of_read(query, state, rights.clone(), false, WATCHING);
         self.find(&reader, *index, state)
             .unwrap()
             .unwrap()
@@ -92,7 +92,7 @@ proptest! {
 
             let (state, index) = &states[states.len().saturating_sub(lag + 1)];
             let rights = &tokens[token];
-            let reader = AuthorizedList::of_read(&query, rights.clone(), false, WATCHING);
+            let reader = AuthorizedList::of_read(&query, state, rights.clone(), false, WATCHING);
             if query.extent(state).is_some() && let Some(found) = lists.find(&reader, *index, state) {
                 let fresh = answer_for(&query, state, rights, &Unprotected).map_err(ListRefusal::Denied);
                 prop_assert_eq!(found.map(|it| it.into_read().0), fresh);
@@ -138,7 +138,13 @@ fn a_change_is_evaluated_once_for_a_view_and_for_the_reads_of_all_tokens_that_se
 #[test]
 fn a_view_that_has_waited_for_a_read_is_served_by_the_next_one() {
     let mut lists = Lists::default();
-    let read = AuthorizedList::of_read(&health("a"), Rights::UNRESTRICTED, false, WATCHING);
+    let read = AuthorizedList::of_read(
+        &health("a"),
+        &State::default(),
+        Rights::UNRESTRICTED,
+        false,
+        WATCHING,
+    );
 
     let is_served = [10, 11].map(|instances| {
         let (state, index) = state_of(instances, "a");

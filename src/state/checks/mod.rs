@@ -1,6 +1,7 @@
 //! The catalog's node and service health checks.
 
 mod history;
+mod masked;
 mod own;
 mod row;
 mod spec;
@@ -24,6 +25,8 @@ pub struct CheckTable {
     by_owner: Ordered<ByOwner>,
     /// Non-passing checks: usually few, and often queried.
     failing: Ordered<ById>,
+    /// [Masked](Check::masked) copies of the checks whose definitions hold secrets. All results point to these.
+    masked: Ordered<ByService>,
     /// Index of the last change to any row.
     pub(super) index: Index,
 }
@@ -47,6 +50,17 @@ impl RowOrder for ByOwner {
     type Row = Arc<Check>;
     fn key(row: &Arc<Check>) -> RowKey<'_> {
         (&row.home.folded, row.service_id(), &row.id)
+    }
+}
+
+/// By service (none first), node and id.
+#[derive(Debug)]
+struct ByService;
+
+impl RowOrder for ByService {
+    type Row = Arc<Check>;
+    fn key(row: &Arc<Check>) -> RowKey<'_> {
+        row.place_by_service()
     }
 }
 
@@ -105,6 +119,31 @@ impl CheckTable {
         self.failing.iter()
     }
 
+    /// The [masked](Check::masked) copy of a row of this table. `None` if its definition holds no secret.
+    pub fn masked(&self, row: &Check) -> Option<&Arc<Check>> {
+        if row.definition().is_empty() {
+            return None;
+        }
+        self.masked.get(row.place_by_service())
+    }
+
+    /// Whether the definition of any check holds a secret.
+    pub fn has_secrets(&self) -> bool {
+        self.masked.len() > 0
+    }
+
+    /// The same for the checks of the service with lowercase name `folded`. The empty name stands for those of nodes.
+    pub fn has_secrets_of_service(&self, folded: &str) -> bool {
+        let first = self.masked.from((folded, "", "")).next();
+        first.is_some_and(|row| row.place_by_service().0 == folded)
+    }
+
+    /// The same for the own checks of the node with lowercase name `folded`.
+    pub fn has_secrets_of_node(&self, folded: &str) -> bool {
+        let first = self.masked.from(("", folded, "")).next();
+        first.is_some_and(|row| row.service_id().is_empty() && row.folded_node() == folded)
+    }
+
     /// Number of checks.
     pub fn len(&self) -> usize {
         self.rows.len()
@@ -147,6 +186,14 @@ impl CheckTable {
                 .all(|row| self.rows.get(ById::key(row)) == Some(row)),
             "no failing check is left of one that is gone"
         );
+
+        let mut masked = 0;
+        for row in self.rows.iter() {
+            let copy = self.masked(row).map(|copy| &**copy);
+            assert_eq!(copy, row.masked().as_ref(), "a masked copy is current");
+            masked += usize::from(copy.is_some());
+        }
+        assert_eq!(masked, self.masked.len(), "a masked copy has its check");
     }
 
     /// All checks, by node, instance (none first) and ID.
@@ -159,6 +206,7 @@ impl CheckTable {
         if !row.status().is_passing() {
             self.failing.put(row.clone());
         }
+        self.put_masked(&row);
         self.by_owner.put(row.clone());
         self.rows.append(row)
     }
@@ -171,12 +219,31 @@ impl CheckTable {
             self.failing.put(row.clone());
         }
         self.by_owner.put(row.clone());
-        self.rows.put(row);
+
+        // Its service may have had another name.
+        if let Some(old) = self.rows.put(row.clone()) {
+            self.take_masked(&old);
+        }
+        self.put_masked(&row);
+    }
+
+    fn put_masked(&mut self, row: &Check) {
+        if let Some(masked) = row.masked() {
+            self.masked.put(Arc::new(masked));
+        }
+    }
+
+    fn take_masked(&mut self, row: &Check) {
+        if !row.definition().is_empty() {
+            self.masked.remove(row.place_by_service());
+        }
     }
 
     pub(super) fn take(&mut self, row: &Arc<Check>) {
         self.failing.remove(ById::key(row));
         self.by_owner.remove(ByOwner::key(row));
-        self.rows.remove(ById::key(row));
+        if let Some(old) = self.rows.remove(ById::key(row)) {
+            self.take_masked(&old);
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! A health check as stored in the catalog. Fields common to many checks are interned.
 
 use super::CheckSpec;
+use super::masked::masked_definition;
 use crate::interner::RowInterner;
 use crate::node_key::NodeKey;
 use crate::services::{InstanceLabel, Service};
@@ -30,7 +31,7 @@ struct Owner {
 }
 
 /// The fields that the checks of a service's instances usually share.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct CheckShape {
     name: Box<str>,
     notes: Box<str>,
@@ -112,6 +113,24 @@ impl Check {
             modify_index: index,
             ..self.clone()
         }
+    }
+
+    /// A copy for a reader that may not write the check. `None` if its definition holds no secret.
+    pub fn masked(&self) -> Option<Check> {
+        let shape = CheckShape {
+            definition: masked_definition(self.definition())?.into(),
+            ..CheckShape::clone(&self.shape)
+        };
+        Some(Check {
+            shape: Arc::new(shape),
+            ..self.clone()
+        })
+    }
+
+    /// Sort key by what protects the check: its case-folded service, then its place.
+    pub(super) fn place_by_service(&self) -> (&str, &str, &str) {
+        let service = self.owner.as_ref().map_or("", |owner| &owner.label.folded);
+        (service, &self.home.folded, &self.id)
     }
 
     /// Releases the parts interned by [`Check::pooled`].

@@ -43,13 +43,13 @@ impl<R: Runtime> Answers<'_, R> {
     ) -> Result<HeldAnswer, Refusal> {
         let router = self.router;
         let requester = &options.requester;
+        // The lookup's type is erased, or the check that it is `Send` can exceed the recursion limit.
         if router.access().lacks_replica(&view.state)
-            && let Some(answer) = Box::pin(router.cluster_acl().look_up_for(
-                &view.state,
-                requester,
-                query,
-            ))
-            .await?
+            && let Some(answer) = router
+                .cluster_acl()
+                .look_up_for(&view.state, requester, query)
+                .boxed()
+                .await?
         {
             return Ok((answer, None));
         }
@@ -82,9 +82,10 @@ impl<R: Runtime> Answers<'_, R> {
             {
                 return Err(Refusal::NotLeader(None));
             }
-            Ok(self.reader(query, self.rights_for(query, options, view)?, purpose))
+            let rights = self.rights_for(query, options, view)?;
+            Ok(self.reader(query, view, rights, purpose))
         };
-        let reader = self.reader(query, rights, purpose);
+        let reader = self.reader(query, view, rights, purpose);
         let (answer, hold) =
             Box::pin(self.find(raft, EvaluationQueue::Reads, reader, view, &authorize)).await?;
         Ok((answer, Some(hold)))
@@ -102,9 +103,15 @@ impl<R: Runtime> Answers<'_, R> {
         Ok(rights)
     }
 
-    fn reader(self, query: &Query, rights: Rights, purpose: ReadPurpose) -> AuthorizedList {
+    fn reader(
+        self,
+        query: &Query,
+        view: &View,
+        rights: Rights,
+        purpose: ReadPurpose,
+    ) -> AuthorizedList {
         let key_list_policy = self.router.access().key_list_policy();
-        AuthorizedList::of_read(query, rights, key_list_policy, purpose)
+        AuthorizedList::of_read(query, &view.state, rights, key_list_policy, purpose)
     }
 
     /// For a result that no list keeps, and that takes a scan of `rows` rows.
@@ -192,8 +199,9 @@ impl<R: Runtime> Answers<'_, R> {
         }
 
         // Its token was resolved against no particular state.
-        let authorize = |_: &View| Ok(self.reader(query, rights.clone(), ReadPurpose::Once));
-        let reader = self.reader(query, rights.clone(), ReadPurpose::Once);
+        let authorize =
+            |view: &View| Ok(self.reader(query, view, rights.clone(), ReadPurpose::Once));
+        let reader = self.reader(query, &view, rights.clone(), ReadPurpose::Once);
         let found =
             Box::pin(self.find(raft, EvaluationQueue::Dns, reader, &mut view, &authorize)).await;
         found.ok().map(|(answer, _)| answer)

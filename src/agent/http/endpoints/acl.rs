@@ -2,6 +2,7 @@
 
 use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
+use crate::http::authorize;
 use crate::http::body::ApiBody;
 use crate::http::reply::{self, HttpReply};
 use crate::http::routes::{AclRoute, Verb};
@@ -401,7 +402,15 @@ async fn one<B: Backend>(
     call: &RequestContext<'_, B>,
     query: AclQuery,
 ) -> Result<HttpReply, ApiError> {
-    let (rows, answered) = read(call, query.clone()).await?;
+    let (mut rows, answered) = read(call, query.clone()).await?;
+    // A caller may act with the agent's default token, but does not hold it.
+    if matches!(query, AclQuery::Auth(AuthQuery::TokenOf(..)))
+        && authorize::token(call.params, call.headers).is_none_or(str::is_empty)
+        && let Some(AuthRow::Acl(AclRow::Token(own), _)) = rows.first_mut()
+    {
+        Arc::make_mut(own).secret = Secret::new(Secret::HIDDEN);
+    }
+
     if rows.len() > 1 {
         // An expanded token is built in memory, and copied several times.
         let max_bytes = call.documents.responses.max_bytes() / EXPANDED_TOKEN_SHARE;

@@ -216,7 +216,15 @@ async fn a_read_does_not_wait_for_a_view_of_its_list_that_is_still_queued() {
     let query = Query::KvList {
         prefix: Key::from("long/"),
     };
-    let reader = || AuthorizedList::of_read(&query, Rights::UNRESTRICTED, false, ReadPurpose::Once);
+    let reader = || {
+        AuthorizedList::of_read(
+            &query,
+            &newest().state,
+            Rights::UNRESTRICTED,
+            false,
+            ReadPurpose::Once,
+        )
+    };
     let authorize = &|_: &View| Ok::<_, NotServed>(reader());
     let states = ListStates {
         newest: &newest,

@@ -305,7 +305,7 @@ impl SizeComparison {
                 for query in &variants {
                     let purpose = ReadPurpose::Watching(1);
                     let reader =
-                        AuthorizedList::of_read(query, Rights::UNRESTRICTED, false, purpose);
+                        AuthorizedList::of_read(query, state, Rights::UNRESTRICTED, false, purpose);
                     let evaluation = lists.begin(Instant::ZERO, &reader, at, state);
                     lists.finish(Instant::ZERO, evaluation.run(state));
                 }
