@@ -30,6 +30,7 @@ mod identity;
 mod joining;
 mod large_lists;
 mod later_consul;
+mod leaks;
 mod lifecycle;
 mod list_streams;
 mod load;

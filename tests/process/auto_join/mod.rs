@@ -15,7 +15,7 @@ struct Scene {
 }
 
 /// An agent that sees none of the developer's own cloud credentials or endpoints.
-fn isolated(site: &Site, host: u8, flags: &[&str]) -> Agent {
+pub(super) fn isolated(site: &Site, host: u8, flags: &[&str]) -> Agent {
     let mut agent = site.agent(host, flags);
     let prefixes = [
         "AWS_",
