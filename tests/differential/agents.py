@@ -114,10 +114,12 @@ class Server:
         return json.loads(text or "null")
 
     def is_ready(self):
+        """Whether its node is complete: the leader registers it, and anti-entropy adds the tagged addresses later."""
         try:
-            return "passing" in self.ask("GET", "/v1/health/service/consul")[2]
+            instances = self.ask("GET", "/v1/health/service/consul")[2]
         except OSError:
             return False
+        return "passing" in instances and '"wan"' in instances
 
 
 @contextlib.contextmanager

@@ -109,6 +109,10 @@ def play(agent, steps, areas):
         for name, source in step.get("save", {}).items():
             saved[name] = index if source.startswith("header:") else at_path(result, source.partition(":")[2])
 
+    # A prepared query shuffles its instances, so only the number of those within a limit is comparable.
+    if re.search(r"/execute\?.*limit=", step["path"]) and isinstance(result, dict):
+        result["Nodes"] = len(result["Nodes"] or [])
+
     return Outcome(200 <= status < 300, effects.normalized(result, agent.ip), effects.take(agent, areas), f"{status} {text}")
 
 
