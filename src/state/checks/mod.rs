@@ -26,7 +26,7 @@ pub struct CheckTable {
     /// Non-passing checks: usually few, and often queried.
     failing: Ordered<ById>,
     /// [Masked](Check::masked) copies of the checks whose definitions hold secrets. All results point to these.
-    masked: Ordered<ByService>,
+    masked: Ordered<ByOwningService>,
     /// Index of the last change to any row.
     pub(super) index: Index,
 }
@@ -55,9 +55,9 @@ impl RowOrder for ByOwner {
 
 /// By service (none first), node and id.
 #[derive(Debug)]
-struct ByService;
+struct ByOwningService;
 
-impl RowOrder for ByService {
+impl RowOrder for ByOwningService {
     type Row = Arc<Check>;
     fn key(row: &Arc<Check>) -> RowKey<'_> {
         row.place_by_service()
