@@ -1,42 +1,45 @@
 //! Starts and reconfigures the ACL tasks.
 
 use crate::handle::Agent;
-use muster_agent::support::directory::{ACL_POLICY_TAG, SECURE_TAG};
-use muster_config::{AclSettings, Config, DefaultPolicy, IdentityMode};
+use muster_agent::support::directory::SECURE_TAG;
+use muster_config::{AclSettings, AclSwitch, Config, IdentityMode};
 use muster_gossip::Tags;
+use muster_join::acl_mode::{ACL_MODE_TAG, ACL_POLICY_TAG, AclAnnouncement};
 use muster_runtime::Runtime;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Adds to a server's tags what client agents need to know of its ACLs, if that fits.
-pub(super) fn with_acl_tags(tags: Tags, config: &Config) -> Tags {
-    let denies = config.acl.enabled && config.acl.default_policy == DefaultPolicy::Deny;
-    if !config.server || !denies {
+/// Adds to a server's tags what other agents need to know of its ACLs, as far as it fits.
+pub(super) fn with_acl_tags(
+    mut tags: Tags,
+    config: &Config,
+    announcement: AclAnnouncement,
+) -> Tags {
+    if !config.server {
         return tags;
     }
 
-    let mut pairs = tags.as_map().clone();
-    pairs.insert(ACL_POLICY_TAG.to_owned(), "deny".to_owned());
-    if config.identity.mode == IdentityMode::Secure {
-        pairs.insert(SECURE_TAG.to_owned(), "1".to_owned());
+    let denies = config.acl.mode().is_strict(AclSwitch::Deny);
+    let is_secure = config.identity.mode == IdentityMode::Secure;
+    let added = [
+        (ACL_MODE_TAG, announcement.tag()),
+        (ACL_POLICY_TAG, denies.then(|| "deny".to_owned())),
+        (SECURE_TAG, is_secure.then(|| "1".to_owned())),
+    ];
+
+    for (key, value) in added {
+        let mut pairs = tags.as_map().clone();
+        pairs.extend(value.map(|value| (key.to_owned(), value)));
+        tags = Tags::parse(pairs).unwrap_or(tags);
     }
-    Tags::parse(pairs).unwrap_or(tags)
+    tags
 }
 
 impl<R: Runtime> Agent<R> {
     /// Starts the ACL tasks the first time that ACLs are enabled.
     pub(crate) fn start_access_control(&self) {
         let access = self.router().access();
-        if !access.is_enabled() {
-            if self
-                .raft()
-                .is_some_and(|raft| raft.view().state.acl().is_bootstrapped())
-            {
-                tracing::warn!(
-                    "this cluster has ACL tokens, but acl.enabled is not set here: this server allows everything"
-                );
-            }
-        } else if !access.has_tasks.swap(true, Ordering::Relaxed) {
+        if access.settings().enabled && !access.has_tasks.swap(true, Ordering::Relaxed) {
             let (confirming, leading) = (self.0.router.clone(), self.0.router.clone());
             self.keep(async move { confirming.cluster_acl().keep_confirmed().await });
             self.keep(async move {

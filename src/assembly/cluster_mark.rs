@@ -168,6 +168,7 @@ impl<R: Runtime> Agent<R> {
             }
         }
 
+        self.learn_acl_mode();
         self.router()
             .directory()
             .learn(members, &self.config().datacenter, &self.history());

@@ -1,5 +1,6 @@
 //! The running agent: its parts and its shutdown.
 
+use crate::acl_mode::AclModeDriver;
 use crate::cluster_choice::ChoiceDriver;
 use crate::first_start::FirstStart;
 use crate::member_tags::MemberTagState;
@@ -71,6 +72,7 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub wan: Option<GossipPool<R>>,
     pub wan_memory: WanMemory<R>,
     pub cluster_choice: ChoiceDriver,
+    pub acl_mode: AclModeDriver,
     /// Held while the member list is passed on to the directory.
     pub learning: Mutex<()>,
     pub proxies: ConfiguredProxies,

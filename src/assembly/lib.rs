@@ -3,6 +3,7 @@
 //! This crate may use all lower layers. Outside `production`, all its I/O goes through the `Runtime`.
 
 mod access_control;
+mod acl_mode;
 mod backend;
 mod certificates;
 mod check_start;

@@ -78,8 +78,10 @@ impl<R: Runtime> Agent<R> {
         let tags = Agent::<R>::tags(&config, self.node_id());
         let cluster = self.guard().cluster().id;
         let of_lan = with_cluster_tags(tags.clone(), &config, cluster, &self.history());
-        let of_lan = with_acl_tags(of_lan, &config);
+        let of_lan = with_acl_tags(of_lan, &config, self.acl_announcement());
         self.lan().set_tags(self.with_restore_tag(&of_lan)).await;
+        self.learn_acl_mode();
+
         if let Some(wan) = self.wan() {
             wan.set_tags(self.wan_tags(&tags)).await;
         }

@@ -162,6 +162,10 @@ impl<R: Runtime> Agent<R> {
         changes
             .warnings
             .extend(advice(&config.services, &config.checks));
+        if config.server {
+            let dropped = self.0.acl_mode.dropped_keys(&before.acl, &config.acl);
+            changes.warnings.extend(dropped);
+        }
         self.0.tls.replace(tls);
         self.watch_expiry();
         self.0.http_settings.store(Arc::new(http));

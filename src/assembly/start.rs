@@ -1,6 +1,7 @@
 //! Agent startup: identity, sockets and the Raft log, then the background tasks.
 
 use crate::access_control::with_acl_tags;
+use crate::acl_mode::AclModeDriver;
 use crate::cluster_choice::ChoiceDriver;
 use crate::cluster_mark::{open_guard, settle_guard, with_cluster_tags};
 use crate::first_start::FirstStart;
@@ -198,11 +199,12 @@ async fn assemble<R: Runtime>(
     let ((public, events), (of_wan, heard_in_wan)) =
         (UserEventStore::new(), mpsc::channel(WAN_EVENTS));
     let history = raft.as_ref().map(Raft::history).unwrap_or_default();
+    let acl_mode = AclModeDriver::open(&disk);
     let (lan, wan) = match start_gossip::<R>(
         &config,
         node_id,
         &disk,
-        (&guard, &history),
+        (&guard, &history, &acl_mode),
         [public, of_wan],
     )
     .await
@@ -215,7 +217,7 @@ async fn assemble<R: Runtime>(
         Lifecycle::default(),
         Arc::new(LeaderState::default()),
     );
-    let access = AccessControl::open(config.clone(), disk.clone());
+    let access = AccessControl::open(config.clone(), disk.clone()).guarding(raft.as_ref());
     let migrations = Arc::new(Migrations::default());
     let router = Router::new(
         config.clone(),
@@ -250,6 +252,7 @@ async fn assemble<R: Runtime>(
         proxies: ConfiguredProxies::default(),
         wan_memory: WanMemory::open(disk.clone()),
         cluster_choice,
+        acl_mode,
         learning: Mutex::default(),
         started: R::now(),
         crashes: CrashLog::open(disk.clone()),
@@ -316,6 +319,7 @@ impl<R: Runtime> Agent<R> {
     /// Starts the RPC server, which runs until the agent stops, and HTTP and DNS, which run until it drains.
     fn open_to_clients(&self, settings: HttpSettings, listeners: Listeners<R>, hello: rpc::Hello) {
         self.watch_expiry();
+        self.learn_acl_mode();
         self.start_access_control();
         self.start_identity();
         if let Some(listener) = listeners.rpc {
@@ -385,6 +389,8 @@ impl<R: Runtime> Agent<R> {
     ) -> Result<(), StartError> {
         let agent = self.clone();
         self.keep(async move { agent.follow_members().await });
+        let (agent, data_dir) = (self.clone(), disk.clone());
+        self.keep(async move { agent.keep_acl_mode(&data_dir).await });
         if let Some(backup) = self.0.backup.clone() {
             self.keep(async move { backup.run().await });
         }
@@ -657,7 +663,7 @@ async fn start_gossip<R: Runtime>(
     config: &Config,
     node_id: NodeId,
     disk: &R::Disk,
-    (guard, history): (&rpc::ClusterGuard, &RaftHistory),
+    (guard, history, acl_mode): (&rpc::ClusterGuard, &RaftHistory, &AclModeDriver),
     [public, of_wan]: [mpsc::Sender<gossip::PublicPool>; 2],
 ) -> Result<GossipPools<R>, StartError> {
     let rejoin_after_leave = RejoinAfterLeave::of(config);
@@ -696,6 +702,7 @@ async fn start_gossip<R: Runtime>(
         with_acl_tags(
             with_cluster_tags(tags.clone(), config, guard.cluster().id, history),
             config,
+            acl_mode.announcement(&config.acl, guard.cluster().id),
         ),
         bind,
         LAN_MEMBERS,

@@ -13,7 +13,7 @@ const TOKEN_TTL: Duration = Duration::from_secs(30);
 /// Whether and how requests are authorized.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AclSettings {
-    /// `acl.enabled`. Without it this agent allows everything.
+    /// `acl.enabled`.
     pub enabled: bool,
     /// `acl.default_policy`.
     pub default_policy: DefaultPolicy,
@@ -23,6 +23,8 @@ pub struct AclSettings {
     pub token_ttl: Duration,
     /// `acl.enable_key_list_policy`: listing keys needs `key:list` on the prefix.
     pub key_list_policy: bool,
+    /// Whether the configuration states the loose value, for each of [`AclSwitch::ALL`](super::AclSwitch::ALL).
+    pub stated_loose: [bool; 3],
     /// `acl.enable_token_persistence`: agent tokens set over HTTP survive a restart.
     pub persist_tokens: bool,
     /// `acl.lenient_rules`: a policy may contain unknown keywords, which grant nothing.
@@ -165,7 +167,7 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSetti
         reader.or(Err(empty), ());
     }
     if !enabled && default_policy == DefaultPolicy::Deny {
-        reader.warnings.push("the default ACL policy is \"deny\", but everything is allowed until acl.enabled is true".to_owned());
+        reader.warnings.push("the default ACL policy is \"deny\", but it has no effect until acl.enabled is true, here or on the servers".to_owned());
     }
     let down_policies = [
         ("allow", DownPolicy::Allow),
@@ -193,6 +195,16 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSetti
     {
         reader.broken("a management or recovery token cannot have the secret \"anonymous\", which everybody has: use a UUID");
     }
+    let key_list_policy = reader
+        .settings
+        .switch("acl.enable_key_list_policy")
+        .or(reader.settings.switch("acl_enable_key_list_policy"));
+    let stated_loose = [
+        reader.settings.switch("acl.enabled") == Some(false),
+        first_text(reader, &keys).is_some() && default_policy == DefaultPolicy::Allow,
+        key_list_policy == Some(false),
+    ];
+
     AclSettings {
         enabled,
         default_policy,
@@ -206,10 +218,8 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSetti
             .span("acl.token_ttl")
             .or(reader.settings.span("acl_ttl"))
             .unwrap_or(TOKEN_TTL),
-        key_list_policy: reader.switch(
-            "acl.enable_key_list_policy",
-            reader.switch("acl_enable_key_list_policy", false),
-        ),
+        key_list_policy: key_list_policy.unwrap_or(false),
+        stated_loose,
         persist_tokens: reader.switch("acl.enable_token_persistence", false),
         lenient_rules: reader.switch("acl.lenient_rules", false),
         // A secondary gets it from the primary, like every global token.

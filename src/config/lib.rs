@@ -4,6 +4,7 @@
 //! This crate is sans-IO, and may use only `muster-model`. Its caller reads the files.
 
 mod acl;
+mod acl_mode;
 mod addresses;
 mod assemble;
 mod audit;
@@ -51,6 +52,7 @@ mod tests;
 mod tls_tests;
 
 pub use acl::{AclSettings, AgentTokenKind, DefaultPolicy, DownPolicy};
+pub use acl_mode::{AclMode, AclStance, AclSwitch};
 pub use audit::{AuditScope, AuditSinkSettings};
 pub use backup::BackupSettings;
 pub use changed_keys::{ChangedKeys, MergedSettings};

@@ -73,6 +73,8 @@ impl FormatLevel {
     pub const CLOCKED_RESTORES: FormatLevel = FormatLevel(8);
     /// Required for a follower's request for a read index to count as its confirmation.
     pub const CONFIRMING_FOLLOWERS: FormatLevel = FormatLevel(8);
+    /// A server that reads this level gossips the cluster's ACL mode. It need not be active.
+    pub const ACL_MODE: FormatLevel = FormatLevel(8);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.
     pub const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);

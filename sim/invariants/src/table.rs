@@ -263,6 +263,8 @@ pub const INVARIANTS: &[Invariant] = &[
     proven("T6-hidden-rows-change-nothing", "changes to hidden rows do not affect a token's responses"),
     unproven("T7-issuer-decides", "a login succeeds exactly if the issuer last vouched for its JWT"),
     unproven("T8-down-policy", "in an outage a known token follows `down_policy`, and a revoked one stays revoked"),
+    proven("T9-cluster-owns-acl-mode",
+        "no agent allows what the cluster denies, whatever its file says and also after a restart; a rollback opens all"),
     proven("E1-runbook-finishes",
         "once the faults are over, an abandoned [runbook](plans.md#runbooks) finishes within 120 s when it is repeated"),
     unproven("E2-older-release-reads", "an agent of the previous release never gets data in a format that it cannot read"),

@@ -223,7 +223,7 @@ impl<'a, R: Runtime> RequestTrail<'a, R> {
 
         // The lookups are polled first, because the request may delete its own token.
         let description = async {
-            if backend.has_acls() && self.sink.is_some() {
+            if backend.acl().enabled && self.sink.is_some() {
                 let facts = shared
                     .audited_tokens
                     .facts::<R, B>(backend, requester)
@@ -232,7 +232,7 @@ impl<'a, R: Runtime> RequestTrail<'a, R> {
             }
         };
         let lookup = async {
-            if !backend.has_acls() {
+            if !backend.acl().enabled {
                 return;
             }
             let rights = timeout::<R, _>(ACCESSOR_TIMEOUT, backend.rights(requester)).await;

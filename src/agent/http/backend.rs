@@ -54,15 +54,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
         requester: &Requester,
     ) -> impl Future<Output = Result<Rights, RequestError>> + Send;
 
-    /// The same for what this agent knows of the whole cluster, where the servers may be stricter.
-    fn cluster_rights(
-        &self,
-        requester: &Requester,
-    ) -> impl Future<Output = Result<Rights, RequestError>> + Send;
-
-    /// Whether this agent or its servers have ACLs enabled.
-    fn has_acls(&self) -> bool;
-
     /// Sets or clears one of the agent's own tokens.
     fn set_agent_token(
         &self,

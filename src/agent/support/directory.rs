@@ -3,6 +3,7 @@
 use arc_swap::{ArcSwap, ArcSwapOption};
 use muster_config::DefaultPolicy;
 use muster_gossip::{Member, MemberList, MemberStatus};
+use muster_join::acl_mode::ACL_POLICY_TAG;
 use muster_join::server_tags::{ServerTags, history_of};
 use muster_model::simulation::if_planted;
 use muster_model::{Datacenter, FormatLevel, Kinship, NodeId, NodeName, RaftHistory};
@@ -13,8 +14,6 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The gossip tag of a server whose ACLs deny by default.
-pub const ACL_POLICY_TAG: &str = "acl_policy";
 /// The gossip tag of a `secure` server.
 pub const SECURE_TAG: &str = "secure_mode";
 
@@ -235,14 +234,6 @@ impl Directory {
     pub(crate) fn format_including(&self, addr: SocketAddr) -> FormatLevel {
         let common = self.format();
         self.format_at(addr).map_or(common, |own| own.min(common))
-    }
-
-    /// The strictest default policy among the servers that have ACLs enabled.
-    pub fn acl_policy(&self) -> Option<DefaultPolicy> {
-        let servers = self.servers.load();
-        let staying = servers.iter().filter(|it| it.status != MemberStatus::Left);
-        let policies = staying.filter_map(|server| server.acl_policy);
-        policies.max_by_key(|policy| *policy == DefaultPolicy::Deny)
     }
 
     /// Whether the servers run with `secure`.

@@ -167,7 +167,10 @@ impl From<ResultTooLarge> for Refusal {
 
 impl From<Denial> for Refusal {
     fn from(denial: Denial) -> Refusal {
-        Refusal::Denied(denial)
+        match denial {
+            Denial::UnknownMode => Refusal::Full(denial.to_string()),
+            _ => Refusal::Denied(denial),
+        }
     }
 }
 

@@ -67,14 +67,6 @@ impl<R: Runtime> Backend for Agent<R> {
         Ok(self.subscriptions().rights(requester).await?)
     }
 
-    async fn cluster_rights(&self, requester: &Requester) -> Result<Rights, RequestError> {
-        Ok(self.subscriptions().cluster_rights(requester).await?)
-    }
-
-    fn has_acls(&self) -> bool {
-        self.router().access().is_enabled() || self.router().stricter_policy().is_some()
-    }
-
     async fn set_agent_token(
         &self,
         kind: AgentTokenKind,
@@ -521,7 +513,7 @@ impl<R: Runtime> Backend for Agent<R> {
         dc: Option<String>,
     ) -> Result<GossipAnswers, RequestError> {
         let ask_here = async || {
-            let rights = self.subscriptions().cluster_rights(requester).await?;
+            let rights = self.subscriptions().rights(requester).await?;
             let answers = ask_for(&rights, self.lan(), ask.clone()).await?;
             Ok(AgentResponse::Federation(FederationResponse::Answers(
                 answers,

@@ -10,7 +10,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "acl.enabled",
         Bool,
         "false",
-        "enforce [ACLs](../secure/acl.md)",
+        "enforce ACLs. [The cluster's mode](../secure/acl.md#the-clusters-mode) may be stricter",
     ),
     live(
         "acl.default_policy",

@@ -56,7 +56,7 @@ fn type_name(kind: ValueType) -> &'static str {
 mod tests {
     use super::{KeyEffect, ValueType, all};
     use crate::tests::parse;
-    use crate::{Config, MergedSettings};
+    use crate::MergedSettings;
 
     /// Enables the features that some keys depend on.
     const BASE: &str =
@@ -64,9 +64,12 @@ mod tests {
 
     #[test]
     fn setting_a_key_to_its_documented_default_changes_nothing() {
-        let of = |text: &str| Config {
-            given: MergedSettings::default(),
-            ..parse(text).unwrap()
+        let of = |text: &str| {
+            let mut config = parse(text).unwrap();
+            // Only a stated value loosens the cluster's ACL mode.
+            config.acl.stated_loose = [false; 3];
+            config.given = MergedSettings::default();
+            config
         };
         for key in all().filter(|key| !key.default.is_empty()) {
             let is_text = matches!(key.kind, ValueType::Text | ValueType::Span);

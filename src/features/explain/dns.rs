@@ -41,7 +41,7 @@ impl<R: Runtime> Collector<'_, R> {
     async fn dns_rights(&self) -> Result<Rights, Refusal> {
         self.explainer
             .subscriptions
-            .cluster_rights(&self.dns_requester())
+            .rights(&self.dns_requester())
             .await
     }
 

@@ -105,7 +105,7 @@ impl<R: Runtime> Explainer<'_, R> {
                 .into());
             }
         }
-        let rights = match self.subscriptions.cluster_rights(requester).await {
+        let rights = match self.subscriptions.rights(requester).await {
             // The missing leader may be the reason why the token cannot be resolved.
             Err(error) if !error.is_denial() => {
                 let explained =

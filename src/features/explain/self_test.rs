@@ -187,7 +187,7 @@ impl<R: Runtime> Explainer<'_, R> {
 
     /// `None` if no server responds in time.
     async fn is_unknown(&self, requester: &Requester) -> Option<bool> {
-        let rights = Box::pin(self.subscriptions.cluster_rights(requester));
+        let rights = Box::pin(self.subscriptions.rights(requester));
         let rights = timeout::<R, _>(TOKEN_TIMEOUT, rights).await.ok()?;
         Some(rights.is_err_and(|refusal| refusal.is_denial()))
     }

@@ -314,6 +314,7 @@ fn a_client_agent_without_an_acl_block_hides_what_the_servers_hide() {
         client(&site, 3, &[key, "-ui", allowing]),
     ] {
         for line in [
+            "GET /v1/agent/self",
             "GET /v1/operator/keyring",
             "GET /v1/explain/cluster",
             "PUT /v1/agent/force-leave/n1",
@@ -330,11 +331,6 @@ fn a_client_agent_without_an_acl_block_hides_what_the_servers_hide() {
         let overview = text(&agent.ask("", "GET /ui/dc1/overview", "").body);
         assert!(
             overview.contains("The anonymous token") && !overview.contains("Every check passes")
-        );
-        assert_eq!(
-            agent.ask("", "GET /v1/agent/self", "").status,
-            200,
-            "its own settings decide on its own data"
         );
     }
 }

@@ -6,15 +6,23 @@ use rustix::process::Signal;
 use serde_json::Value;
 use std::thread;
 
-/// A default-deny leader, and two followers of which only the first has ACLs enabled.
+/// A default-deny leader, and two followers of which the second has stricter settings of its own.
 fn three(site: &Site) -> [Agent; 3] {
     // A loaded host must not bring about an election.
     let slow = r#"-hcl=performance { raft_multiplier = 10 } telemetry { prometheus_retention_time = "1m" }"#;
     let join = format!("-retry-join={}", site.address(1));
     let leader = server(site, &[slow]);
-    let [follower, open] = [
+    let [follower, stricter] = [
         site.agent(2, &["-server", &join, slow, CLOSED]),
-        site.agent(3, &["-server", &join, slow]),
+        site.agent(
+            3,
+            &[
+                "-server",
+                &join,
+                slow,
+                "-hcl=acl { enable_key_list_policy = true }",
+            ],
+        ),
     ]
     .map(Agent::started);
     let voters = || {
@@ -29,7 +37,7 @@ fn three(site: &Site) -> [Agent; 3] {
     follower.until("it answers by itself", || {
         answers_itself(&follower, "GET /v1/kv/k")
     });
-    [leader, follower, open]
+    [leader, follower, stricter]
 }
 
 fn answers_itself(server: &Agent, line: &str) -> bool {
@@ -41,7 +49,7 @@ fn answers_itself(server: &Agent, line: &str) -> bool {
 #[test]
 fn a_follower_answers_with_the_last_write_and_the_leaders_permissions() {
     let site = Site::new("follower-reads");
-    let [leader, follower, open] = three(&site);
+    let [leader, follower, stricter] = three(&site);
     for (value, (mode, word)) in (1..=20).zip(
         [("", "leader"), ("&consistent", "consistent")]
             .into_iter()
@@ -67,7 +75,7 @@ fn a_follower_answers_with_the_last_write_and_the_leaders_permissions() {
             &Value::Null,
         );
         assert_eq!(
-            [&follower, &open].map(|server| server.ask(&token.secret, &line, "").status),
+            [&follower, &stricter].map(|server| server.ask(&token.secret, &line, "").status),
             [403; 2]
         );
     }
@@ -75,7 +83,7 @@ fn a_follower_answers_with_the_last_write_and_the_leaders_permissions() {
         answers_itself(&follower, "GET /v1/kv/k?consistent")
     });
     assert!(
-        !answers_itself(&open, "GET /v1/kv/k")
+        !answers_itself(&stricter, "GET /v1/kv/k")
             && !answers_itself(&follower, "GET /v1/kv/k?history")
     );
 
@@ -94,7 +102,7 @@ fn a_follower_answers_with_the_last_write_and_the_leaders_permissions() {
 #[ignore = "long tier"]
 fn a_blocking_query_waits_at_a_follower_as_long_as_that_has_a_leader() {
     let site = Site::new("follower-waits");
-    let [leader, follower, open] = three(&site);
+    let [leader, follower, stricter] = three(&site);
 
     let blocked_queries = |server: &Agent| metric(server, "rpc_queries_blocking");
     let try_to_wait_through = |event: &dyn Fn()| {
@@ -136,7 +144,7 @@ fn a_blocking_query_waits_at_a_follower_as_long_as_that_has_a_leader() {
         "1"
     );
     let alone = wait_through(&|| {
-        [&leader, &open]
+        [&leader, &stricter]
             .into_iter()
             .for_each(|server| server.signal(Signal::STOP))
     });

@@ -4,6 +4,7 @@ mod agents;
 mod audit;
 mod auto_encrypt;
 mod backups;
+mod cluster_mode;
 mod commands;
 mod confirmed_views;
 mod consul_samples;

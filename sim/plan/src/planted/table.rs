@@ -96,6 +96,12 @@ pub const ALL: &[Planted] = &[
         .about("a filter runs before ACLs hide rows, so service names leak the contents of hidden instances"),
     planted("unconfirmed-tokens", "tokens", &["T2-revoked-tokens-end"], 30)
         .about("a server resolves tokens from its own state however stale, so a partitioned one accepts revoked tokens"),
+    planted("own-acl-file-only", "tokens", &["T9-cluster-owns-acl-mode", "T3-closed-stays-closed"], 5)
+        .about("an agent ignores the cluster's ACL mode, so one without an `acl` block allows everything"),
+    planted("missing-key-loosens", "tokens", &["T9-cluster-owns-acl-mode"], 5)
+        .about("a server's missing key counts as a vote to loosen the cluster's ACL mode"),
+    planted("acl-mode-forgotten", "tokens", &["T9-cluster-owns-acl-mode"], 5)
+        .about("an agent does not store the cluster's ACL mode, so it is open after a restart without servers"),
     planted("free-names", "replaced", &["J3-living-keep-their-names"], 20)
         .about("a failed member's name is free at once, so another node can take it during a partition"),
     planted("entries-only", "full-disk", &["F1-writes-come-back"], 10)

@@ -1,6 +1,7 @@
 //! ACLs under faults: several operators bootstrap at once, the winner creates and revokes tokens, and other clients try
-//! those tokens, an invented one and none at every agent.
+//! those tokens, an invented one and none at every agent. Some agents have wrong or missing settings.
 
+mod mode;
 mod users;
 
 use super::workloads::Workloads;
@@ -20,7 +21,7 @@ use sim_record::judgements::{judged, judges};
 use sim_record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
 use sim_world::runtime::KernelWait;
 use sim_world::{self as world, now};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -71,6 +72,8 @@ struct TokenState {
     managers: Vec<HostId>,
     /// The secret of a token that reads all services and one node, and its first response to each of its requests.
     narrow: Option<(String, BTreeMap<&'static str, Reply>)>,
+    /// The agents whose files do not deny by default.
+    careless: BTreeSet<HostId>,
     uses: Vec<TokenUse>,
     is_over: bool,
     violations: Vec<Violation>,
@@ -166,8 +169,12 @@ pub async fn tokens(mut plan: Arc<Plan>) -> Findings {
     world::with(|w| w.with_acls = false);
 
     let mut workloads = Workloads::prepare(&plan);
+    let careless = mode::draw_careless(&plan);
     let cluster = Cluster::<RealAgent>::start(&plan);
-    let shared = Arc::new(Mutex::new(TokenState::default()));
+    let shared = Arc::new(Mutex::new(TokenState {
+        careless,
+        ..TokenState::default()
+    }));
     let lock = || shared.lock().expect("no panic while held");
     let mut clients = users::start(&cluster, &plan, &shared);
 
@@ -188,7 +195,9 @@ pub async fn tokens(mut plan: Arc<Plan>) -> Findings {
 
     let stored = bootstrap_tokens(&cluster);
     let after_reset = reset_bootstrap(&cluster, &plan).await;
+    let changed_files = mode::change_files(&plan, &manager).await;
     let in_outage = outage(&plan, &manager).await;
+    let restarted = mode::restart_alone(&cluster, &plan).await;
     let mut shared = lock();
 
     judged("T1-one-bootstrap", 1);
@@ -202,6 +211,8 @@ pub async fn tokens(mut plan: Arc<Plan>) -> Findings {
     }
     after_reset.unwrap_or_else(|message| shared.blame("T1-one-bootstrap", message));
     in_outage.unwrap_or_else(|message| shared.blame("T8-down-policy", message));
+    let kept_mode = changed_files.and(restarted);
+    kept_mode.unwrap_or_else(|message| shared.blame(mode::INVARIANT, message));
 
     let record = &records[PRIMARY];
     let availability = Availability::of(record);

@@ -354,6 +354,12 @@ impl TokenUser {
             };
 
             let mut shared = self.shared();
+            // An agent that has never learned the mode follows its file. T9 judges those that have.
+            let is_own_endpoint = probe.1.starts_with("/v1/agent/");
+            if is_own_endpoint && place.is_none() && shared.careless.contains(&used.agent) {
+                continue;
+            }
+
             let standing = match place.map(|place| shared.tokens[place]) {
                 None => Standing::NeverCreated,
                 Some((.., Some(at))) => Standing::Revoked(at),

@@ -8,11 +8,13 @@ mod confirmation;
 pub(crate) mod jwt;
 mod leader;
 mod login;
+mod mode;
 mod own_tokens;
 mod remote;
 mod server;
 
 pub(crate) use confirmation::{CONFIRMED_FOR, LEADER_TIMEOUT};
+pub use mode::KnownAclMode;
 pub(crate) use remote::ReplicatedTokens;
 
 pub(crate) use jwt::JwtValidator;
@@ -21,8 +23,9 @@ use crate::cluster::requests::Router;
 use crate::wire::Refusal;
 use arc_swap::{ArcSwap, Guard};
 use confirmation::LeaderConfirmation;
+use mode::{ModeGate, ModeInputs};
 use muster_acl::{Denial, Rights};
-use muster_config::{AclSettings, AgentTokenKind, Config, DefaultPolicy, IdentityMode};
+use muster_config::{AclSettings, AgentTokenKind, Config, IdentityMode};
 use muster_model::{Requester, Secret};
 use muster_query::access::{AccessContext, RightsCache, rights_in_outage};
 use muster_query::{AclQuery, Query, ReaderRole};
@@ -37,9 +40,12 @@ use std::time::Duration;
 pub struct AccessControl<R: Runtime> {
     config: Arc<Config>,
     disk: R::Disk,
-    /// From the last reload, merged with the tokens set over HTTP.
+    /// The stricter of the agent's own settings and the cluster's mode.
     settings: ArcSwap<AclSettings>,
-    /// The inputs of `settings`. Held while they change.
+    inputs: Mutex<ModeInputs>,
+    /// On servers only.
+    gate: Option<ModeGate<R>>,
+    /// The inputs of the agent's own settings. Held while they change.
     sources: tokio::sync::Mutex<TokenSources>,
     /// Used on servers only.
     cache: Mutex<RightsCache>,
@@ -60,12 +66,13 @@ impl<R: Runtime> AccessControl<R> {
         let sources = TokenSources::load(&config.acl, &disk);
         AccessControl {
             settings: ArcSwap::from_pointee(sources.merged()),
+            inputs: Mutex::new(ModeInputs {
+                own: sources.merged(),
+                ..ModeInputs::default()
+            }),
+            gate: None,
             sources: tokio::sync::Mutex::new(sources),
-            cache: Mutex::new(
-                RightsCache::new(config.datacenter.clone(), config.acl.default_policy)
-                    .limited_by_memory(R::memory_limit())
-                    .charged_to(R::ledger),
-            ),
+            cache: Mutex::new(rights_cache::<R>(&config, &config.acl)),
             remote: Mutex::default(),
             validators: Mutex::default(),
             recovery: Rights::of_recovery_token(&config.node_name),
@@ -77,14 +84,15 @@ impl<R: Runtime> AccessControl<R> {
         }
     }
 
-    /// The current settings, including the tokens set over HTTP.
+    /// The settings in force, including the cluster's mode and the tokens set over HTTP.
     pub fn settings(&self) -> Guard<Arc<AclSettings>> {
         self.settings.load()
     }
 
-    /// Whether ACLs are enabled on this agent.
+    /// Whether requests need authorization at this agent.
     pub fn is_enabled(&self) -> bool {
-        self.settings().enabled
+        // In this order, because the gate opens after the settings have changed.
+        self.awaits_mode() || self.settings().enabled
     }
 
     /// Subscribes to changes of the settings and of the leader's reachability.
@@ -102,11 +110,10 @@ impl<R: Runtime> AccessControl<R> {
     }
 
     fn fixed_rights_of(&self, secret: &Secret) -> Option<Rights> {
-        let settings = self.settings();
-        if !settings.enabled {
+        if !self.is_enabled() {
             return Some(Rights::UNRESTRICTED);
         }
-        (settings.tokens.get(&AgentTokenKind::Recovery) == Some(secret))
+        (self.settings().tokens.get(&AgentTokenKind::Recovery) == Some(secret))
             .then(|| self.recovery.clone())
     }
 
@@ -157,25 +164,21 @@ impl<R: Runtime> AccessControl<R> {
         }
         Some(rights_in_outage(&self.settings(), role, secret, known)?.map_err(Refusal::from))
     }
+}
 
-    fn replace(&self, settings: AclSettings) {
-        if **self.settings() == settings {
-            return;
-        }
-        *self.cache.lock().expect("no panic while held") =
-            RightsCache::new(self.config.datacenter.clone(), settings.default_policy)
-                .limited_by_memory(R::memory_limit())
-                .charged_to(R::ledger);
-        self.settings.store(Arc::new(settings));
-        self.expire_remote();
-        self.news.send(());
-    }
+fn rights_cache<R: Runtime>(config: &Config, settings: &AclSettings) -> RightsCache {
+    RightsCache::new(config.datacenter.clone(), settings.default_policy)
+        .limited_by_memory(R::memory_limit())
+        .charged_to(R::ledger)
 }
 
 impl<R: Runtime> AccessContext for AccessControl<R> {
     fn rights_of(&self, state: &State, secret: &Secret) -> Result<Rights, Denial> {
         if let Some(rights) = self.fixed_rights_of(secret) {
             return Ok(rights);
+        }
+        if self.awaits_mode() {
+            return Err(Denial::UnknownMode);
         }
         if self.is_remote(state, secret)
             && let Some(rights) = self.looked_up(secret)
@@ -196,17 +199,6 @@ impl<R: Runtime> AccessContext for AccessControl<R> {
 }
 
 impl<R: Runtime> Router<R> {
-    /// On a client agent: the servers' default policy, if they hide more than its own settings would.
-    pub fn stricter_policy(&self) -> Option<DefaultPolicy> {
-        let own = self.access().settings();
-        if self.config().server || own.enabled && own.default_policy == DefaultPolicy::Deny {
-            return None;
-        }
-
-        let policy = self.directory().acl_policy()?;
-        (!own.enabled || policy == DefaultPolicy::Deny).then_some(policy)
-    }
-
     /// The identity of all DNS queries. They need the same permissions as the same reads over HTTP.
     pub fn dns_requester(&self) -> Requester {
         let access = self.access();

@@ -36,14 +36,8 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     body: &mut ApiBody,
 ) -> Result<HttpReply, ApiError> {
-    if !call.backend.has_acls() {
-        return Err(ApiError::new(401, DISABLED));
-    }
     if !call.backend.acl().enabled {
-        let text = format!(
-            "{DISABLED} on this agent, although its servers have it: set acl.enabled here too"
-        );
-        return Err(ApiError::new(401, text));
+        return Err(ApiError::new(401, DISABLED));
     }
     call.check_namespace()?;
     let is_row = matches!(

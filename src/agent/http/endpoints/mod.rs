@@ -64,15 +64,6 @@ use std::time::Duration;
 /// The default limit for JSON request bodies.
 const MAX_JSON_BODY: BodyLimit = BodyLimit::fixed(64 * 1_024);
 
-/// The routes that show or change the whole cluster without a server's authorization.
-const CLUSTER_ROUTES: [&str; 5] = [
-    "/v1/agent/force-leave/",
-    "/v1/agent/members",
-    "/v1/event/",
-    "/v1/operator/keyring",
-    "/v1/operator/raft/configuration",
-];
-
 /// How often a blocking request for local data rechecks its token.
 const RECHECK: Duration = Duration::from_millis(500);
 
@@ -218,12 +209,6 @@ fn partly(mut reply: HttpReply, rights: &Rights, shown: usize, all: usize) -> Ht
 impl<B: Backend> RequestContext<'_, B> {
     /// The request's current permissions. A blocking request calls this again after waiting.
     pub(super) async fn rights(&self) -> Result<Rights, ApiError> {
-        if CLUSTER_ROUTES
-            .iter()
-            .any(|start| self.route.starts_with(start))
-        {
-            return Ok(Box::pin(self.backend.cluster_rights(self.requester)).await?);
-        }
         Ok(self.backend.rights(self.requester).await?)
     }
 

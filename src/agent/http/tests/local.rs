@@ -284,15 +284,6 @@ impl Backend for Local {
         Ok(self.store().rights.clone())
     }
 
-    async fn cluster_rights(&self, _: &Requester) -> Result<Rights, RequestError> {
-        self.delay(|it| it.rights).await;
-        Ok(Rights::UNRESTRICTED)
-    }
-
-    fn has_acls(&self) -> bool {
-        false
-    }
-
     async fn read_page(&self, _: ListCursor) -> Result<Rows, RequestError> {
         self.delay(|it| it.others).await;
         refused("this agent has no pages")

@@ -35,7 +35,6 @@ const FORM_BYTES_PER_BYTE: u64 = 6;
 pub(super) trait WebHost: Send + Sync {
     fn settings(&self) -> &HttpSettings;
     fn acl(&self) -> Arc<AclSettings>;
-    fn has_acls(&self) -> bool;
     fn is_tls(&self) -> bool;
     fn now(&self) -> Instant;
     fn wall(&self) -> Timestamp;
@@ -125,10 +124,6 @@ impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
         self.shared.backend.acl()
     }
 
-    fn has_acls(&self) -> bool {
-        self.shared.backend.has_acls()
-    }
-
     fn is_tls(&self) -> bool {
         self.activity.is_tls()
     }
@@ -165,7 +160,7 @@ impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
         &'a self,
         requester: &'a Requester,
     ) -> BoxFuture<'a, Result<Rights, RequestError>> {
-        Box::pin(self.shared.backend.cluster_rights(requester))
+        Box::pin(self.shared.backend.rights(requester))
     }
 
     fn read(

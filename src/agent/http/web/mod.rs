@@ -126,7 +126,7 @@ impl WebUi {
         let mut visitor = WebVisitor {
             headers: SHOWN_HEADERS.iter().filter_map(shown).collect(),
             ui: self.clone(),
-            cookie: cookie.filter(|_| host.has_acls()),
+            cookie: cookie.filter(|_| host.acl().enabled),
             host,
             lapse: None,
             token: header_token(&head.headers).and_then(Secret::given),
@@ -234,7 +234,7 @@ async fn route(
                 .unwrap_or_default()
                 .trim_end_matches('/')
         ),
-        has_acls: visitor.host.has_acls(),
+        has_acls: visitor.host.acl().enabled,
         is_logged_in: visitor.cookie.is_some() && visitor.lapse.is_none(),
         lapse: visitor.lapse,
     };

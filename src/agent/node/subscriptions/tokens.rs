@@ -182,43 +182,6 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// The permissions of `requester` for what this agent knows of the cluster, such as members and gossip keys. They
-    /// are the servers', if those are stricter than this agent's own ACL settings.
-    pub async fn cluster_rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
-        let access = self.router.access();
-        let is_recovery = access.is_enabled() && access.fixed_rights(requester).is_ok();
-
-        match (self.router.stricter_policy(), requester.secret()) {
-            (Some(policy), Some(secret)) if !is_recovery => {
-                match Box::pin(self.resolve_as_servers_do(secret, policy)).await {
-                    // The servers would answer a caller without a token.
-                    Err(_) if policy == DefaultPolicy::Allow => Ok(Rights::UNRESTRICTED),
-                    resolved => resolved,
-                }
-            }
-            _ => self.rights(requester).await,
-        }
-    }
-
-    async fn resolve_as_servers_do(
-        &self,
-        secret: &Secret,
-        policy: DefaultPolicy,
-    ) -> Result<Rights, Refusal> {
-        let limit = LEADER_TIMEOUT + self.router.config().raft.max_round_trip();
-        let mut failure = Refusal::NoLeader;
-
-        for mode in [ReadMode::Default, ReadMode::Stale { max_age: None }] {
-            match timeout::<R, _>(limit, self.read_grant(secret, mode)).await {
-                Ok(Ok((grant, _))) => return Ok(Rights::of(grant, policy).unexpired(R::wall)?),
-                Ok(Err(denial)) if denial.is_denial() => return Err(denial),
-                Ok(Err(why)) => failure = why,
-                Err(_) => {}
-            }
-        }
-        Err(unresolved(&failure))
-    }
-
     async fn resolve(&self, secret: &Secret) -> Result<Rights, Refusal> {
         self.router.meters().count(AgentCount::TokenAsked);
         let known = || match self.knowledge(secret) {

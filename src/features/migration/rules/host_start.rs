@@ -11,8 +11,6 @@ const NEW_ROOT: &str = "The new agent's HTTPS certificate will come from Muster'
 const NEEDS_JOIN_TOKEN: &str = "Muster's cluster is secure. The new agent needs secure = true, and a join_token from \
     'muster join-token create'.";
 
-const IS_OPEN: &str = "Muster's cluster has ACLs, and the new agent has no acl.enabled, so its own endpoints will need no token.";
-
 /// Identifies a gossip key or a root certificate, and reveals neither.
 pub fn fingerprint(digest: &[u8; 32]) -> String {
     digest[..8]
@@ -156,12 +154,6 @@ impl MovingHost<'_> {
         let mut warnings = Vec::new();
         if cluster.secure && self.config.is_none() {
             warnings.push(NEEDS_JOIN_TOKEN);
-        }
-        let is_open = |config: &Config| {
-            !config.acl.enabled && config.identity.mode != IdentityMode::AutoConfig
-        };
-        if cluster.acls && self.config.is_some_and(is_open) {
-            warnings.push(IS_OPEN);
         }
         if gets_new_root {
             warnings.push(NEW_ROOT);
@@ -341,18 +333,6 @@ mod tests {
             obstacle("unused", "client", "db-*"),
             Some(HostObstacle::UnfitJoinToken)
         );
-    }
-
-    #[test]
-    fn an_agent_without_acls_is_warned_of() {
-        let with_acls = ClusterRequirements {
-            acls: true,
-            ..cluster(&[])
-        };
-        let warnings = |text| host(Some(&config(text)), &[]).warnings(&with_acls);
-
-        assert_eq!(warnings(""), [IS_OPEN]);
-        assert!(warnings("acl { enabled = true }").is_empty());
     }
 
     #[test]
