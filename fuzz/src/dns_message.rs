@@ -100,7 +100,7 @@ fn settings(how: u8) -> DnsSettings {
     );
     DnsSettings {
         disable_compression: how & 8 != 0,
-        enable_truncate: how & 16 != 0,
+        enable_truncate: (how & 16 != 0).then_some(true),
         recursion: if how & 32 != 0 {
             Recursion::Offered
         } else {

@@ -18,7 +18,7 @@ mod tcp;
 mod tls;
 mod udp;
 
-pub use native::query_dns;
+pub use native::{DnsSummary, query_dns};
 
 pub use setting::ProbeSetting;
 

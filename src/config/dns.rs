@@ -39,7 +39,7 @@ pub(super) fn dns(reader: &mut SettingsReader<'_>) -> DnsTuning {
         service_ttl: service_ttl(reader),
         only_passing: reader.switch("dns_config.only_passing", false),
         prefer: preference(reader),
-        enable_truncate: reader.switch("dns_config.enable_truncate", false),
+        enable_truncate: reader.settings.switch("dns_config.enable_truncate"),
         udp_answer_limit: reader.count("dns_config.udp_answer_limit", 3, 0),
         a_record_limit: reader.count("dns_config.a_record_limit", 0, 0),
         disable_compression: reader.switch("dns_config.disable_compression", false),
@@ -261,7 +261,7 @@ mod tests {
                 dns.enable_truncate,
                 dns.disable_compression
             ),
-            (3, 0, false, false)
+            (3, 0, None, false)
         );
         assert_eq!(
             (

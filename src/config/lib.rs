@@ -456,8 +456,8 @@ pub struct DnsTuning {
     pub only_passing: bool,
     /// `dns_config.prefer` (not in Consul): narrow answers to this agent's zone or host.
     pub prefer: Option<muster_model::Preference>,
-    /// `dns_config.enable_truncate`: set the TC bit when records are omitted.
-    pub enable_truncate: bool,
+    /// `dns_config.enable_truncate`: set the TC bit when records are omitted. If unset, except for addresses.
+    pub enable_truncate: Option<bool>,
     /// `dns_config.udp_answer_limit`: maximum answer records over UDP without EDNS.
     pub udp_answer_limit: u32,
     /// `dns_config.a_record_limit`: maximum addresses in a response; 0 is no limit.

@@ -10,7 +10,7 @@ use super::kind::{Rcode, RecordType};
 use super::name::{Name, OwnedName};
 use super::plan::{KnownAnswer, QuestionPlan};
 use super::request::Transport;
-use super::settings::{DnsTtl, Recursion};
+use super::settings::{DnsSettings, DnsTtl, Recursion};
 use super::writer::{
     Compression, MessageSection, MessageWriter, NameTarget, NameWriter, RecordContent,
     RecordTooLong,
@@ -93,7 +93,8 @@ impl Composer {
             cookie: request.cookie,
             explained: None,
         });
-        let limit = request.limit() - opt.map_or(0, |opt| opt.len());
+        let opt_bytes = opt.map_or(0, |opt| opt.len());
+        let limit = request.limit() - opt_bytes;
         let writer = MessageWriter::begin(
             message,
             extras,
@@ -106,6 +107,7 @@ impl Composer {
             query: *query,
             picks,
             hash_seed: *hash_seed,
+            opt_bytes,
             followed,
             now,
             rcode: Rcode::NoError,
@@ -134,6 +136,13 @@ impl Composer {
     }
 }
 
+impl DnsSettings {
+    /// The maximum number of answer records over UDP without EDNS.
+    pub fn max_plain_answers(&self) -> usize {
+        self.udp_answer_limit.clamp(1, MAX_PLAIN)
+    }
+}
+
 impl<'a> QuestionContext<'a> {
     /// Whether the response is limited to 512 bytes.
     pub(super) fn is_plain(&self) -> bool {
@@ -147,7 +156,7 @@ impl<'a> QuestionContext<'a> {
     /// The maximum number of answer records.
     pub(super) fn max_answers(&self) -> usize {
         if self.is_plain() {
-            self.settings.udp_answer_limit.clamp(1, MAX_PLAIN)
+            self.settings.max_plain_answers()
         } else {
             usize::MAX
         }
@@ -204,6 +213,7 @@ pub(super) struct ResponseBuilder<'s, 'a> {
     pub(super) query: QuestionContext<'a>,
     pub(super) picks: &'s mut Vec<ChosenInstance>,
     pub(super) hash_seed: u64,
+    opt_bytes: usize,
     followed: &'a [LookedUpRecord],
     now: Timestamp,
     rcode: Rcode,
@@ -309,6 +319,11 @@ impl ResponseBuilder<'_, '_> {
             self.omit();
         }
         written
+    }
+
+    /// Keeps further records from growing the whole message beyond `bytes`.
+    pub(super) fn lower_limit(&mut self, bytes: usize) {
+        self.writer.lower_limit(bytes - self.opt_bytes);
     }
 
     /// Notes that answer records were omitted for lack of space.
@@ -452,7 +467,10 @@ impl ResponseBuilder<'_, '_> {
         let authoritative = !matches!(rcode, Rcode::ServFail | Rcode::Refused);
         let truncated = match cut {
             Truncation::Nothing => false,
-            Truncation::Some => settings.enable_truncate,
+            // One address is enough for a client, and some fail on TC. A client that asks for a list wants all of it.
+            Truncation::Some => settings
+                .enable_truncate
+                .unwrap_or(!service::takes_alias(request.kind)),
             Truncation::All => true,
         };
         let bit = |set: bool, bit: u8| if set { bit } else { 0 };

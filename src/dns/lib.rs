@@ -19,6 +19,7 @@ mod grammar;
 mod kind;
 mod name;
 mod node;
+mod places;
 mod plan;
 mod relay;
 mod request;

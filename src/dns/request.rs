@@ -13,8 +13,12 @@ use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 pub(super) const HEADER: usize = 12;
 /// The UDP payload size that every client accepts (RFC 1035 section 4.2.1).
 pub const PLAIN_UDP: usize = 512;
-/// The largest datagram we send, whatever the client advertises. Limits fragmentation and amplification.
+/// The largest datagram that no usual path fragments.
+pub(super) const UNFRAGMENTED_BYTES: usize = 1232;
+/// The largest datagram for a public address, whatever the client advertises. Limits amplification.
 pub const MAX_UDP_BYTES: usize = 4096;
+/// The largest datagram for a private address: all that IPv4 carries.
+const MAX_PRIVATE_UDP_BYTES: usize = 65_507;
 /// The largest TCP message, given its two-byte length prefix.
 pub const MAX_TCP_BYTES: usize = 65_535;
 
@@ -47,6 +51,8 @@ pub struct DnsRequest<'a> {
     pub checking_disabled: bool,
     /// The cookie for the response. Set by the caller, which knows the client's address and the time.
     pub cookie: Option<FullCookie>,
+    /// Whether the client has a private address. Set by the caller too.
+    pub is_private: bool,
     /// The question section.
     pub(super) question: &'a [u8],
 }
@@ -170,6 +176,7 @@ impl<'a> DnsRequest<'a> {
             recursion_desired: metadata.recursion_desired,
             checking_disabled: metadata.checking_disabled,
             cookie: None,
+            is_private: false,
             question,
         })
     }
@@ -180,7 +187,12 @@ impl<'a> DnsRequest<'a> {
             (Transport::Tcp, _) => MAX_TCP_BYTES,
             (Transport::Udp, None) => PLAIN_UDP,
             (Transport::Udp, Some(edns)) => {
-                usize::from(edns.udp_size).clamp(PLAIN_UDP, MAX_UDP_BYTES)
+                let max = if self.is_private {
+                    MAX_PRIVATE_UDP_BYTES
+                } else {
+                    MAX_UDP_BYTES
+                };
+                usize::from(edns.udp_size).clamp(PLAIN_UDP, max)
             }
         }
     }

@@ -23,8 +23,9 @@ pub struct DnsSettings {
     pub node_ttl: DnsTtl,
     /// The TTLs of service records (`service_ttl`).
     pub service_ttl: ServiceTtls,
-    /// Whether to set TC when records are omitted (`enable_truncate`). It is always set if none fit.
-    pub enable_truncate: bool,
+    /// Whether to set TC when records are omitted (`enable_truncate`); if unset, except for addresses. It is
+    /// always set if none fit.
+    pub enable_truncate: Option<bool>,
     /// Maximum answer records over UDP without EDNS (`udp_answer_limit`); more than 8 count as 8, as in Consul.
     pub udp_answer_limit: usize,
     /// Maximum A, AAAA and ANY answers over any transport (`a_record_limit`); 0 means no limit.
@@ -190,7 +191,7 @@ impl DnsSettings {
             prefer: None,
             node_ttl: DnsTtl::ZERO,
             service_ttl: ServiceTtls::default(),
-            enable_truncate: false,
+            enable_truncate: None,
             udp_answer_limit: 3,
             a_record_limit: 0,
             disable_compression: false,

@@ -84,6 +84,11 @@ impl<'w> MessageWriter<'w> {
         }
     }
 
+    /// Lets further records fill only `limit` bytes.
+    pub(super) fn lower_limit(&mut self, limit: usize) {
+        self.limit = self.limit.min(limit);
+    }
+
     /// The current position.
     pub(super) fn mark(&self) -> WriterMark {
         WriterMark {

@@ -6,11 +6,12 @@ use super::lookup::{AnswerOrigin, CatalogAnswer};
 use super::prepared::PreparedOutcome;
 use super::recursor::LongAnswer;
 use super::settings::ConfiguredDns;
+use muster_config::is_private;
 use muster_dns::{
     Composer, CookieStatus, DnsRequest, FollowedTarget, InstanceOrder, KnownAnswer, LookedUpRecord,
     LookupResult, MAX_HOPS, Name, NamesBelow, OwnedName, PLAIN_UDP, QuestionContext, QuestionPlan,
-    Rcode, RecordType, Recursion, Transport, found_nothing, read_records, relay, server_failure,
-    upstream_question,
+    Rcode, RecordType, Recursion, Transport, Truncation, found_nothing, read_records, relay,
+    server_failure, upstream_question,
 };
 use muster_runtime::panics::{contain, contain_now};
 use muster_runtime::{Runtime, RuntimeRng};
@@ -120,6 +121,7 @@ impl<R: Runtime> Dns<R> {
             }
         };
         let current = self.shared.current.load();
+        request.is_private = is_private(client.address);
         let standing = self.give_cookie(&mut request, client.address);
         let plan = QuestionPlan::of(request.name, request.kind, &current.answers);
         let looked;
@@ -182,6 +184,7 @@ impl<R: Runtime> Dns<R> {
             return MessageAction::Silence;
         };
         let current = self.shared.current.load_full();
+        request.is_private = is_private(client.address);
         let standing = self.give_cookie(&mut request, client.address);
         let (dns, settings, plan) = self.plan_anywhere(&request, &current.answers).await;
         let learned = dns.learn_for(&plan, &current, client.address).await;
@@ -277,6 +280,16 @@ impl<R: Runtime> Dns<R> {
         if composed.rcode == Rcode::ServFail {
             client.counters.count(CountedEvent::ServerFailure);
         }
+        match (composed.cut, lookup.request.kind) {
+            (Truncation::Nothing, _) => {}
+            (Truncation::Some, RecordType::A | RecordType::Aaaa | RecordType::Any) => {
+                client.counters.count(CountedEvent::SampledAnswer);
+            }
+            (Truncation::Some | Truncation::All, _) => {
+                client.counters.count(CountedEvent::PartialAnswer);
+            }
+        }
+
         let ResponseBuffer { composer, reply } = buffer;
         reply.clear();
         reply.extend_from_slice(composer.message());

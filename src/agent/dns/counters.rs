@@ -32,9 +32,13 @@ pub(crate) enum CountedEvent {
     ConnectionCut,
     /// A response could not be sent.
     SendFailed,
+    /// A response left out instances, or other records than addresses.
+    PartialAnswer,
+    /// A response had only some of the addresses.
+    SampledAnswer,
 }
 
-const EVENTS: [(CountedEvent, &str); 13] = [
+const EVENTS: [(CountedEvent, &str); 15] = [
     (CountedEvent::DomainQuery, "dns.domain_query"),
     (CountedEvent::PtrQuery, "dns.ptr_query"),
     (CountedEvent::StaleQuery, "dns.stale_queries"),
@@ -48,6 +52,8 @@ const EVENTS: [(CountedEvent, &str); 13] = [
     (CountedEvent::ConnectionRefused, "dns.connection_refused"),
     (CountedEvent::ConnectionCut, "dns.connection_cut"),
     (CountedEvent::SendFailed, "dns.send_failed"),
+    (CountedEvent::PartialAnswer, "dns.partial_answers"),
+    (CountedEvent::SampledAnswer, "dns.sampled_answers"),
 ];
 
 /// The reasons for refusing a message, in the order of their counters.

@@ -383,6 +383,12 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "DNS queries dropped because too many were pending.",
     ),
     (
+        "dns.partial_answers",
+        Counter,
+        "",
+        "DNS responses that left out instances for lack of room, such as SRV records.",
+    ),
+    (
         "dns.ptr_query",
         Counter,
         "",
@@ -419,6 +425,12 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "DNS queries forwarded to recursors.",
     ),
     ("dns.refused", Counter, "reason", "DNS messages rejected."),
+    (
+        "dns.sampled_answers",
+        Counter,
+        "",
+        "DNS responses that had room for only some of the addresses.",
+    ),
     (
         "dns.send_failed",
         Counter,

@@ -63,21 +63,20 @@ pub async fn ask<R: Runtime>(
     }
 }
 
-/// One query. Returns the response code, and whether the answer has records of that type.
+/// One query, which offers 1,232 bytes over UDP.
 pub async fn query_dns<R: Runtime>(
     (to, transport): (SocketAddr, Transport),
     name: &str,
     kind: &str,
     time_limit: Duration,
-) -> Result<(u8, bool), String> {
+) -> Result<DnsSummary, String> {
     let question = question(name, kind).map_err(|error| error.to_string())?;
     let answer = match transport {
         Transport::Udp => over_udp::<R>(to, &question, time_limit).await,
         Transport::Tcp => over_tcp::<R>(to, &question).await,
     };
 
-    let answer = answer.map_err(|error| error.to_string())?;
-    Ok((answer.code, answer.records > 0 || answer.is_truncated))
+    answer.map_err(|error| error.to_string())
 }
 
 async fn over_udp<R: Runtime>(
@@ -146,12 +145,13 @@ enum EdnsUse {
 
 /// The parts of a response that the check evaluates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct DnsSummary {
-    code: u8,
+pub struct DnsSummary {
+    /// The response code.
+    pub code: u8,
     /// Records of the requested type. A `CNAME` that leads to none does not count.
-    records: usize,
+    pub records: usize,
     /// The TC flag.
-    is_truncated: bool,
+    pub is_truncated: bool,
 }
 
 /// Encodes the question section.

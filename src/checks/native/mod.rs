@@ -12,7 +12,7 @@ mod smtp;
 #[cfg(test)]
 mod tests;
 
-pub use dns::query_dns;
+pub use dns::{DnsSummary, query_dns};
 
 use super::dial::DialError;
 use super::tls::TlsError;

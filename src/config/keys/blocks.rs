@@ -450,9 +450,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
     live(
         "dns_config.enable_truncate",
         Bool,
-        "false",
-        "set the TC bit when records are omitted",
-    ).like("DNSEnableTruncate", |it| json!(it.dns.enable_truncate)),
+        "",
+        "set the TC bit when [records are omitted](../use/dns.md#large-answers). If unset: except for addresses",
+    ).like("DNSEnableTruncate", |it| json!(it.dns.enable_truncate == Some(true))),
     live(
         "dns_config.max_stale",
         Span,

@@ -1,6 +1,6 @@
 //! Response sizes and truncation.
 
-use super::world::{EDNS, PLAIN, QueryOptions, TCP, World};
+use super::world::{EDNS, PLAIN, QueryOptions, Received, TCP, World};
 use crate::{MAX_UDP_BYTES, RecordType, Truncation};
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn a_plain_datagram_holds_three_of_many_and_says_so_only_if_configured() {
         ),
         (3, false, Truncation::Some)
     );
-    world.settings.enable_truncate = true;
+    world.settings.enable_truncate = Some(true);
     assert!(world.ask(WEB, RecordType::A).is_truncated());
     world.settings.udp_answer_limit = 2;
     assert_eq!(world.ask(WEB, RecordType::A).answers().len(), 2);
@@ -81,7 +81,7 @@ fn three_addresses_are_found_among_many_failing_and_repeated_ones() {
         world.node(&format!("more-{number}"), address, &[]);
         world.service(&format!("more-{number}"), super::world::web(80), &[status]);
     }
-    world.settings.enable_truncate = true;
+    world.settings.enable_truncate = Some(true);
     for _ in 0..20 {
         let response = world.ask("web.service.consul", RecordType::A);
         let count = |part: &str| {
@@ -116,7 +116,7 @@ fn addresses_can_be_limited_however_they_are_asked_but_places_cannot() {
     (
         world.settings.a_record_limit,
         world.settings.enable_truncate,
-    ) = (2, true);
+    ) = (2, Some(true));
     for kind in [RecordType::A, RecordType::Any] {
         let response = world.ask_so(WEB, kind, TCP);
         assert_eq!(
@@ -127,63 +127,90 @@ fn addresses_can_be_limited_however_they_are_asked_but_places_cannot() {
     assert_eq!(world.ask_so(WEB, RecordType::Srv, TCP).answers().len(), 6);
 }
 
+fn datagram(size: u16) -> QueryOptions<'static> {
+    QueryOptions {
+        edns: Some((size, &[])),
+        ..PLAIN
+    }
+}
+
+/// The numbers of answers, of addresses and of TXT records.
+fn counts(response: &Received) -> (usize, usize, usize) {
+    let extras = response.additionals();
+    let texts = extras.iter().filter(|it| it.contains("TXT")).count();
+    (response.message.answers.len(), extras.len() - texts, texts)
+}
+
 #[test]
-fn an_answer_holds_as_many_as_fit_and_only_what_belongs_to_them() {
-    let mut world = fleet(40);
-    for size in [513, 600, 1200, 1232, 4096, 65_535] {
-        let response = world.ask_so(
-            WEB,
-            RecordType::Srv,
-            QueryOptions {
-                edns: Some((size, &[])),
-                ..PLAIN
-            },
-        );
-        let (answers, extras) = (
-            response.message.answers.len(),
-            response.message.additionals.len(),
-        );
-        assert_eq!(answers, extras, "an address for each target");
-        // Owner, type, class, TTL, length, three numbers, target; and the target's address behind a pointer.
-        let each = (2 + 10 + 6 + 29 + 17) + (2 + 10 + 4);
-        assert!(
-            response.bytes.len() + each > usize::from(size) || answers == 40,
-            "{size}: another would have fit"
-        );
-        assert!(answers > 0 && response.bytes.len() <= usize::from(size).min(MAX_UDP_BYTES));
+fn instances_come_first_then_their_addresses_then_metadata() {
+    for (instances, size) in (1..=40).flat_map(|n| [513, 600, 1232, 4096].map(|size| (n, size))) {
+        let response = fleet(instances).ask_so(WEB, RecordType::Srv, datagram(size));
+        let (answers, addresses, texts) = counts(&response);
+
+        // Owner, type, class, TTL, length, three numbers and the target; an address behind a pointer.
+        let (each, address) = (2 + 10 + 6 + 29 + 17, 2 + 10 + 4);
+        let room = usize::from(size) - response.bytes.len();
+        assert!(answers == instances || room + addresses * address < each);
+        assert!(addresses == answers || room < address && texts == 0);
+        assert!(texts == 0 || response.bytes.len() <= 1232);
+        assert_eq!(texts % 2, 0, "all of a node's records, or none");
+        assert_eq!(response.is_truncated(), answers < instances);
     }
     assert_eq!(
-        world
-            .ask_so(WEB, RecordType::Srv, TCP)
-            .message
-            .answers
-            .len(),
-        40
+        counts(&fleet(40).ask_so(WEB, RecordType::Srv, TCP)),
+        (40, 40, 80)
     );
 }
 
 #[test]
+fn a_partial_list_has_the_tc_bit_unless_that_is_turned_off() {
+    let mut world = fleet(8);
+    for (setting, expected) in [
+        (None, [true, true, false]),
+        (Some(true), [true; 3]),
+        (Some(false), [false; 3]),
+    ] {
+        world.settings.enable_truncate = setting;
+        let asked = [
+            (WEB, RecordType::Srv),
+            ("_web._tcp.service.consul", RecordType::Ptr),
+            (WEB, RecordType::A),
+        ];
+        let responses = asked.map(|(name, kind)| world.ask(name, kind));
+
+        assert_eq!(responses.each_ref().map(|it| it.answers().len()), [3; 3]);
+        assert_eq!(responses.each_ref().map(Received::is_truncated), expected);
+    }
+}
+
+#[test]
+fn only_a_private_client_gets_a_datagram_above_4096_bytes() {
+    let mut world = fleet(160);
+    let mut ask = |is_private| {
+        let options = QueryOptions {
+            is_private,
+            ..datagram(u16::MAX)
+        };
+        world.ask_so(WEB, RecordType::Srv, options)
+    };
+
+    assert_eq!(counts(&ask(true)), (160, 160, 0));
+    let public = ask(false);
+    assert!(public.is_truncated() && public.bytes.len() <= MAX_UDP_BYTES);
+}
+
+#[test]
 fn thousands_of_places_fill_a_stream_to_its_brim() {
-    let mut world = fleet(2000);
-    let response = world.ask_so(WEB, RecordType::Srv, TCP);
-    assert_eq!(
-        response.message.answers.len(),
-        response.message.additionals.len()
-    );
-    assert!(
-        response.bytes.len() > 65_000 && response.composed.cut == Truncation::Some,
-        "{}",
-        response.bytes.len()
-    );
-    let targets: BTreeSet<String> = response
-        .message
-        .additionals
-        .iter()
-        .map(|record| record.name.to_string())
-        .collect();
+    let response = fleet(2000).ask_so(WEB, RecordType::Srv, TCP);
+    assert!(response.bytes.len() > 65_400 && response.message.answers.len() > 1_000);
+    assert_eq!(response.composed.cut, Truncation::Some);
+
+    let response = fleet(500).ask_so(WEB, RecordType::Srv, TCP);
+    let extras = response.message.additionals.iter();
+    let targets: BTreeSet<String> = extras.map(|record| record.name.to_string()).collect();
     assert_eq!(
         targets.len(),
-        response.message.answers.len(),
+        500,
         "addresses of targets that no pointer reaches are named, too"
     );
 }

@@ -35,6 +35,7 @@ pub struct QueryOptions<'a> {
     pub edns: Option<(u16, &'a [u8])>,
     /// Whether the lookup succeeds.
     pub known: bool,
+    pub is_private: bool,
     pub age: Duration,
     pub followed: &'a [LookedUpRecord],
 }
@@ -43,6 +44,7 @@ pub const PLAIN: QueryOptions<'static> = QueryOptions {
     transport: Transport::Udp,
     edns: None,
     known: true,
+    is_private: false,
     age: Duration::ZERO,
     followed: &[],
 };
@@ -221,7 +223,8 @@ impl World {
     /// Adds `count` nodes with one instance each, at 10.0.x.y.
     pub fn fleet(&mut self, count: usize, named: impl Fn(usize) -> String) {
         for n in 0..count {
-            self.node(&named(n), &format!("10.0.{}.{}", n / 256, n % 256), &[]);
+            let meta = [("consul-network-segment", ""), ("consul-version", "1.10.0")];
+            self.node(&named(n), &format!("10.0.{}.{}", n / 256, n % 256), &meta);
             self.service(&named(n), web(80), &["passing"]);
         }
     }
@@ -249,7 +252,8 @@ impl World {
             message.extend_from_slice(&(options.len() as u16).to_be_bytes());
             message.extend_from_slice(options);
         }
-        let request = DnsRequest::read(&message, options.transport).expect("a question");
+        let mut request = DnsRequest::read(&message, options.transport).expect("a question");
+        request.is_private = options.is_private;
         let plan = QuestionPlan::of(request.name, request.kind, &self.settings);
         let answer = match &plan {
             QuestionPlan::Ask(ask) => Some(ask.query.answer(&self.state)),

@@ -119,6 +119,7 @@ impl<R: Runtime> Collector<'_, R> {
         };
         let is_probed =
             !self.is_quick && matches!(target, DnsTarget::Service(..) | DnsTarget::Node(_));
+        let is_service = matches!(target, DnsTarget::Service(..));
         let Some(conclusion) = self.look_up(name.clone(), target, rights).await else {
             return Ok(undecided(name));
         };
@@ -137,6 +138,18 @@ impl<R: Runtime> Collector<'_, R> {
                 outcome.to_owned(),
             ));
         }
+
+        let conclusion: Conclusion = if is_probed
+            && is_service
+            && let Some(counts) = self.explainer.probe_srv(&name).boxed().await
+        {
+            Box::new(move |inquiry| {
+                inquiry.report_omitted(counts);
+                conclusion(inquiry);
+            })
+        } else {
+            conclusion
+        };
 
         // The names of RFC 2782 and DNS-SD have no address records.
         if !is_probed || name.split('.').any(|label| label.starts_with('_')) {

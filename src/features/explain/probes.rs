@@ -2,7 +2,8 @@
 
 use super::Explainer;
 use crate::rules::{
-    AgentEvidence, DialledAgent, DialledPorts, DnsProbe, Inquiry, PortFailure, instance_address,
+    AgentEvidence, DialledAgent, DialledPorts, DnsProbe, Inquiry, PortFailure, SrvCounts,
+    instance_address,
 };
 use futures_util::future::join_all;
 use muster_checks::query_dns;
@@ -14,7 +15,7 @@ use muster_state::nodes::fold;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 /// Of more members, only the most suspicious are dialled, and of more instances the first.
@@ -166,19 +167,16 @@ impl<R: Runtime> Explainer<'_, R> {
         types: &[&str],
         transport: Transport,
     ) -> Option<DnsProbe> {
-        let mut address = *self.config.listen.dns.first()?;
-        match address.ip() {
-            IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
-            IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
-            _ => {}
-        }
-
+        let address = self.dns_address()?;
         let limit = self.dns_timeout();
         let mut probe = None;
         for kind in types {
             let asked = Box::pin(query_dns::<R>((address, transport), name, kind, limit));
             let answer = match timeout::<R, _>(limit, asked).await {
-                Ok(Ok((code, has_records))) => DnsProbe::Answered { code, has_records },
+                Ok(Ok(summary)) => DnsProbe::Answered {
+                    code: summary.code,
+                    has_records: summary.records > 0 || summary.is_truncated,
+                },
                 Ok(Err(why)) => DnsProbe::Silent(why),
                 Err(_) => DnsProbe::Silent(format!("within {limit:?}")),
             };
@@ -194,5 +192,35 @@ impl<R: Runtime> Explainer<'_, R> {
             }
         }
         probe
+    }
+
+    /// Counts the SRV records of `name` that clients get from this agent. `None` if a query fails.
+    pub(super) async fn probe_srv(&self, name: &str) -> Option<SrvCounts> {
+        let (address, limit) = (self.dns_address()?, self.dns_timeout());
+        let ask = async |transport| {
+            let asked = Box::pin(query_dns::<R>((address, transport), name, "SRV", limit));
+            timeout::<R, _>(limit, asked).await.ok()?.ok()
+        };
+        let (udp, tcp) = tokio::join!(biased; ask(Transport::Udp), ask(Transport::Tcp));
+        let (udp, tcp) = udp.zip(tcp)?;
+
+        let settings = self.dns.settings();
+        Some(SrvCounts {
+            max_plain: settings.max_plain_answers(),
+            over_udp: udp.records,
+            over_tcp: tcp.records,
+            is_tcp_cut: tcp.is_truncated,
+            sets_tc: settings.enable_truncate != Some(false),
+        })
+    }
+
+    fn dns_address(&self) -> Option<SocketAddr> {
+        let mut address = *self.config.listen.dns.first()?;
+        match address.ip() {
+            IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+            IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+            _ => {}
+        }
+        Some(address)
     }
 }

@@ -395,6 +395,10 @@ const OF_EXPLAIN: &[FindingCode] = &[
         "loopback-address",
         "the address is loopback, so other hosts cannot use it",
     ),
+    detail(
+        "dns-omits",
+        "an SRV answer has no room for all instances in a small datagram",
+    ),
     detail("no-port", "no port is registered"),
     detail(
         "default-id",
