@@ -22,8 +22,8 @@ pub use grant::{Grant, GrantedPolicy, RuleMatch};
 pub use permission::{Access, Permission, Resource};
 pub use rights::{Denial, Rights};
 pub use rules::{
-    Disposition, Rule, RuleScope, RulesError, UnknownWords, parse_rules, translate_legacy_rules,
-    write_rules,
+    Disposition, Rule, RuleScope, RulesError, UnknownWords, ignored_tenancy, parse_rules,
+    translate_legacy_rules, write_rules,
 };
 pub use scope::{ReadScope, WriteScope};
 pub use template::PolicyTemplate;

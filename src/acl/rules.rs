@@ -5,6 +5,16 @@ use muster_config::{ConfigTree, nearest, parse_hcl_or_json, place_of_words};
 use muster_model::quote;
 use std::fmt;
 
+/// Blocks that Consul's free edition stores and ignores: a retired resource, and those of its paid edition.
+const WITHOUT_EFFECT: [&str; 6] = [
+    "identity",
+    "identity_prefix",
+    "namespace",
+    "namespace_prefix",
+    "partition",
+    "partition_prefix",
+];
+
 /// The effect of a rule. Among rules for the same names the precedence is deny, write, list, read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Disposition {
@@ -112,6 +122,15 @@ pub fn parse_rules(text: &str, unknown: UnknownWords) -> Result<Vec<Rule>, Rules
     Ok(reader.rules)
 }
 
+/// The first block of a policy whose rules do not apply, because there are no namespaces and partitions.
+pub fn ignored_tenancy(text: &str) -> Option<String> {
+    let is_tenancy = |word: &String| {
+        let word = word.to_ascii_lowercase();
+        WITHOUT_EFFECT.contains(&word.as_str()) && !word.starts_with("identity")
+    };
+    parse_hcl_or_json(text).ok()?.into_keys().find(is_tenancy)
+}
+
 /// Writes rules as HCL.
 pub fn write_rules(rules: &[Rule]) -> String {
     let blocks = rules
@@ -169,10 +188,9 @@ struct RuleReader<'a> {
 
 impl RuleReader<'_> {
     fn resource(&mut self, word: &str, value: &ConfigTree) -> Result<(), RulesError> {
-        // Consul has retired this resource, and ignores it in policies that still have it.
-        if ["identity", "identity_prefix"]
+        if WITHOUT_EFFECT
             .iter()
-            .any(|retired| retired.eq_ignore_ascii_case(word))
+            .any(|it| it.eq_ignore_ascii_case(word))
         {
             return Ok(());
         }

@@ -108,12 +108,16 @@ pub enum Put {
     Refresh,
 }
 
+/// The longest name of a key that is written. It fits into a URL even if every byte is escaped.
+const MAX_KEY_BYTES: usize = 16 << 10;
+
 /// Minimum key TTL. Expiry is accurate to within a second.
 pub const MIN_TTL: Duration = Duration::from_secs(1);
 
 /// Reads the parameters of a `PUT` to the path `key`.
 pub fn put(key: &[u8], params: &Params<'_>) -> Result<Put, ApiError> {
     ensure_named(key)?;
+    ensure_reachable(key)?;
     refuse_conflict(params, &["cas", "acquire", "release", "ttl-refresh"])?;
     refuse_conflict(params, &["ttl", "acquire", "release", "ttl-refresh"])?;
     refuse_conflict(params, &["fence", "ttl-refresh"])?;
@@ -208,6 +212,17 @@ fn ensure_named(key: &[u8]) -> Result<(), ApiError> {
     } else {
         Ok(())
     }
+}
+
+/// Refuses to write a key whose name might not fit into a URL.
+pub(crate) fn ensure_reachable(key: &[u8]) -> Result<(), ApiError> {
+    if key.len() <= MAX_KEY_BYTES {
+        return Ok(());
+    }
+    Err(ApiError::bad_request(format!(
+        "Key name has {} bytes, and the limit is {MAX_KEY_BYTES}: put the data into the value",
+        key.len()
+    )))
 }
 
 fn unsigned(text: &str) -> Result<u64, ApiError> {

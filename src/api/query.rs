@@ -165,12 +165,17 @@ fn service(
     }
 
     let mut datacenters = failover.texts("Datacenters").map_err(unread)?;
+    let has_list = !datacenters.is_empty();
     for (target, _) in failover.objects("Targets").map_err(unread)? {
         let target = Fields::open(target, &TARGET, Dialect::Http, String::new()).map_err(unread)?;
         datacenters.extend(
             Some(target.text("Datacenter").map_err(unread)?).filter(|name| !name.is_empty()),
         );
     }
+    if !has_list && !datacenters.is_empty() {
+        sent_empty.insert(QuerySpec::AS_TARGETS);
+    }
+
     let switch = |name| {
         fields
             .switch(name)
@@ -338,6 +343,17 @@ pub fn write_query(
     super::catalog::write_indexes(to, create_index, modify_index);
 }
 
+fn write_targets(to: &mut Document, datacenters: &[String]) {
+    to.raw(",\"Targets\":[");
+    for (at, datacenter) in datacenters.iter().enumerate() {
+        to.raw(if at == 0 { "" } else { "," });
+        to.raw("{\"Peer\":\"\",\"Datacenter\":");
+        to.text(datacenter);
+        to.raw("}");
+    }
+    to.raw("]");
+}
+
 fn write_service(to: &mut Document, service: &ServiceQuery, sent_empty: &EmptyFields) {
     let list = |to: &mut Document, name: &str, texts: &[String]| {
         if texts.is_empty() && !sent_empty.contains(name) {
@@ -359,7 +375,12 @@ fn write_service(to: &mut Document, service: &ServiceQuery, sent_empty: &EmptyFi
     to.raw(",\"Failover\":{\"NearestN\":");
     to.number(service.nearest_n.into());
     to.raw(",\"Datacenters\":");
-    list(to, "Datacenters", &service.datacenters);
+    if sent_empty.contains(QuerySpec::AS_TARGETS) {
+        list(to, "Datacenters", &[]);
+        write_targets(to, &service.datacenters);
+    } else {
+        list(to, "Datacenters", &service.datacenters);
+    }
     to.raw("},\"OnlyPassing\":");
     to.truth(service.only_passing);
     to.raw(",\"IgnoreCheckIDs\":");

@@ -347,13 +347,23 @@ fn located(
         )),
         Some(path) => Ok(HttpAddress::Unix(path.into())),
         None => {
-            let GivenAddress { host, port, scheme } = endpoint(address)?;
+            let GivenAddress {
+                host,
+                port,
+                scheme,
+                prefix,
+            } = endpoint(address)?;
             let in_tls = scheme == Some(AddressScheme::Https)
                 || scheme.is_none() && https::is_asked_for(env);
             let https = in_tls
                 .then(|| Https::new(args, env, muster_checks::dial::without_zone(&host)))
                 .transpose()?;
-            Ok(HttpAddress::Tcp { host, port, https })
+            Ok(HttpAddress::Tcp {
+                host,
+                port,
+                https,
+                prefix,
+            })
         }
     }
 }
@@ -370,10 +380,11 @@ struct GivenAddress {
     host: String,
     port: u16,
     scheme: Option<AddressScheme>,
+    prefix: String,
 }
 
 /// `host`, `host:port`, `http://host:port`, `https://host:port`, `[ip6]:port` or `ip6:port`. Without a port it is the
-/// scheme's, or 8500 without a scheme.
+/// scheme's, or 8500 without a scheme. With a scheme, a path may follow.
 fn endpoint(address: &str) -> Result<GivenAddress, String> {
     let refused = |why: &str| {
         format!(
@@ -392,6 +403,12 @@ fn endpoint(address: &str) -> Result<GivenAddress, String> {
         }
     };
     let rest = rest.trim_end_matches('/');
+    let path_start = rest.find('/').filter(|_| scheme.is_some());
+    let (rest, prefix) = rest.split_at(path_start.unwrap_or(rest.len()));
+    if prefix.contains(|it: char| !it.is_ascii_graphic() || "?#@".contains(it)) {
+        return Err(refused("must have a plain path, without spaces or a query"));
+    }
+
     let (host, port) = match rest
         .strip_prefix('[')
         .and_then(|inner| inner.split_once(']'))
@@ -415,6 +432,7 @@ fn endpoint(address: &str) -> Result<GivenAddress, String> {
                 host: host.replacen("%25", "%", 1),
                 port,
                 scheme,
+                prefix: prefix.to_owned(),
             })
         }
         Some(_) | None => Err(refused("must be host:port, such as 127.0.0.1:8500")),
@@ -424,6 +442,19 @@ fn endpoint(address: &str) -> Result<GivenAddress, String> {
 #[cfg(test)]
 mod tests {
     use super::endpoint;
+
+    #[test]
+    fn a_url_may_have_a_path() {
+        for (text, prefix) in [
+            ("http://h:1/consul/", Some("/consul")),
+            ("https://[::1]/a/b", Some("/a/b")),
+            ("http://h/", Some("")),
+            ("http://h/a?b", None),
+            ("h:1/consul", None),
+        ] {
+            assert_eq!(endpoint(text).ok().map(|it| it.prefix).as_deref(), prefix);
+        }
+    }
 
     #[test]
     fn an_address_may_have_a_scheme_and_a_port() {

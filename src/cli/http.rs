@@ -43,11 +43,21 @@ pub(super) enum HttpAddress {
         port: u16,
         /// `None` for plaintext HTTP.
         https: Option<Https>,
+        /// The path below which a proxy serves the API, such as `/consul`. Usually empty.
+        prefix: String,
     },
     Unix(PathBuf),
 }
 
 impl HttpAddress {
+    /// What precedes `/v1/` in a request's target.
+    pub(super) fn prefix(&self) -> &str {
+        match self {
+            HttpAddress::Tcp { prefix, .. } => prefix,
+            HttpAddress::Unix(_) => "",
+        }
+    }
+
     /// The value of the `Host` header.
     pub(super) fn authority(&self) -> String {
         match self {
@@ -63,8 +73,12 @@ impl HttpAddress {
 impl fmt::Display for HttpAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            HttpAddress::Tcp { https: None, .. } => write!(f, "http://{}", self.authority()),
-            HttpAddress::Tcp { https: Some(_), .. } => write!(f, "https://{}", self.authority()),
+            HttpAddress::Tcp { https: None, .. } => {
+                write!(f, "http://{}{}", self.authority(), self.prefix())
+            }
+            HttpAddress::Tcp { https: Some(_), .. } => {
+                write!(f, "https://{}{}", self.authority(), self.prefix())
+            }
             HttpAddress::Unix(path) => write!(f, "unix://{}", path.display()),
         }
     }
@@ -181,7 +195,7 @@ async fn print_while_it_comes(
 fn message(to: &HttpAddress, request: HttpRequest) -> io::Result<hyper::Request<Full<Bytes>>> {
     let builder = hyper::Request::builder()
         .method(request.method)
-        .uri(request.target)
+        .uri(format!("{}{}", to.prefix(), request.target))
         .header("Host", to.authority());
     let builder = request
         .headers
@@ -205,7 +219,9 @@ pub(super) async fn connect(to: &HttpAddress) -> io::Result<AgentStream> {
                 .await
                 .map_err(|e| undialled("unix", e))?,
         )),
-        HttpAddress::Tcp { host, port, https } => {
+        HttpAddress::Tcp {
+            host, port, https, ..
+        } => {
             let stream = dial::tcp_at::<Tokio>(host, *port)
                 .await
                 .map_err(|e| undialled("tcp", e.into()))?;
@@ -273,6 +289,7 @@ mod tests {
                 host: "localhost".to_owned(),
                 port: TcpListener::local_addr(&listener).unwrap().port(),
                 https: None,
+                prefix: String::new(),
             };
             let headers = vec![("X-Consul-Token", "t".to_owned())];
             let request = HttpRequest {
@@ -325,6 +342,7 @@ mod tests {
                     host: "localhost".to_owned(),
                     port: TcpListener::local_addr(&listener).unwrap().port(),
                     https: None,
+                    prefix: String::new(),
                 };
                 let request = HttpRequest {
                     method: "GET",

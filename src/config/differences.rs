@@ -52,7 +52,7 @@ impl fmt::Display for ConsulDifference {
 use DifferenceImpact::{Changed, Harmless, Lost, Refused, Unprotected};
 
 /// The beginnings of the keys that matter only to a service mesh.
-const MESH_KEYS: &str = "connect ports.grpc ports.sidecar ports.expose ports.proxy addresses.grpc tls.grpc xds config_entries \
+const MESH_KEYS: &str = "connect ports.grpc ports.sidecar ports.expose ports.proxy addresses.grpc tls.grpc limits.grpc xds config_entries \
     enable_central_service_config default_intention_policy performance.grpc performance.enable_xds";
 
 /// Keys without effect by their beginnings, with impact, effect and advice. Other such keys are harmless.
@@ -62,6 +62,18 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
         Unprotected,
         "A server rejoins its cluster however long it was down.",
         "Delete the data directory of a server that you retire.",
+    ),
+    (
+        "tls.defaults.tls_ecdh_curves tls.https.tls_ecdh_curves tls.internal_rpc.tls_ecdh_curves",
+        Unprotected,
+        "TLS accepts every built-in curve.",
+        "If a rule forbids one, end TLS at a proxy.",
+    ),
+    (
+        "limits.http_max_request_body_size limits.rpc_max_header_bytes",
+        Unprotected,
+        "Each kind of request has a limit of its own instead.",
+        "See docs/reference/limits.md, and lower limits.kv_max_value_size and limits.txn_max_req_len if you must.",
     ),
     (
         "segment partition",

@@ -91,6 +91,7 @@ pub fn read_query(row: ConsulRow<'_>) -> Result<Option<PreparedQuery>, String> {
             .and_then(|()| one.field::<String>("Datacenter"))
     })?;
     let mut datacenters: Vec<String> = failover.field("Datacenters")?;
+    let has_list = !datacenters.is_empty();
     datacenters.extend(targets.into_iter().filter(|name| !name.is_empty()));
     let mut spec = QuerySpec {
         name: row.field("Name")?,
@@ -116,6 +117,10 @@ pub fn read_query(row: ConsulRow<'_>) -> Result<Option<PreparedQuery>, String> {
         dns_ttl: row.child("DNS").field("TTL")?,
         ..QuerySpec::default()
     };
+
+    if !has_list && !spec.service.datacenters.is_empty() {
+        spec.sent_empty.insert(QuerySpec::AS_TARGETS);
+    }
 
     // The cluster that takes the row may not have finalized its upgrade.
     spec.choose_dialect(muster_model::FormatLevel::FIRST);

@@ -86,7 +86,9 @@ fn what_nobody_set_is_shown_as_null_and_what_was_set_comes_back() {
     assert_eq!(shown(&empty), empty);
     let targets =
         r#"{"Service":{"Failover":{"Targets":[{"Datacenter":"dc3","Peer":""},{"Peer":"p"}]}}}"#;
-    assert!(shown(targets).contains("\"Datacenters\":[\"dc3\"]"));
+    let failover = r#""Datacenters":null,"Targets":[{"Peer":"","Datacenter":"dc3"}]}"#;
+    assert!(shown(targets).contains(failover));
+    assert_eq!(shown(&shown(targets)), shown(targets));
 }
 
 #[test]

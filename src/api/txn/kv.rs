@@ -42,6 +42,9 @@ pub(super) fn operation(value: &DefinitionValue, max: u64) -> Result<TxnOp, Oper
     if sent.key.is_empty() && !whole_tree && verb != "check-token" {
         return Err(OperationError::Op("Must provide key".to_owned()));
     }
+    if matches!(verb.as_str(), "set" | "cas" | "lock") {
+        crate::kv::ensure_reachable(&sent.key)?;
+    }
     of_verb(&verb, sent)
 }
 

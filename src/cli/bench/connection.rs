@@ -58,7 +58,10 @@ impl LoadConnection {
 
     pub async fn send(&mut self, line: &[&str], body: &[u8]) -> Result<(), String> {
         self.buffer.clear();
-        line.iter()
+        let (method, path) = line[0].split_at(line[0].find('/').unwrap_or(line[0].len()));
+        [method, self.target.address.prefix(), path]
+            .iter()
+            .chain(&line[1..])
             .chain(&[" HTTP/1.1\r\n", &self.target.headers])
             .for_each(|piece| self.buffer.extend_from_slice(piece.as_bytes()));
         if !body.is_empty() {

@@ -91,12 +91,9 @@ pub(crate) fn watch_agent_at(address: &HttpAddress) {
             host,
             port,
             https: None,
-        } => HealthTarget::Http(host, port),
-        HttpAddress::Tcp {
-            host,
-            port,
-            https: Some(_),
-        } => HealthTarget::Tcp(host, port),
+            prefix,
+        } if prefix.is_empty() => HealthTarget::Http(host, port),
+        HttpAddress::Tcp { host, port, .. } => HealthTarget::Tcp(host, port),
         HttpAddress::Unix(path) => HealthTarget::Unix(path),
     }
     .write();
@@ -117,6 +114,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
             host,
             port,
             https: None,
+            prefix: String::new(),
         },
         HealthTarget::Unix(path) => HttpAddress::Unix(path),
         HealthTarget::Tcp(host, port) => {

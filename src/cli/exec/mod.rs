@@ -82,13 +82,11 @@ impl ExecPlan {
                     .to_owned(),
             );
         }
-        let prefix = args.value("prefix").unwrap_or("_rexec").trim_matches('/');
-        if prefix.is_empty() {
-            return Err("invalid value for flag -prefix: must not be empty".to_owned());
-        }
+        let prefix = crate::lock::checked_prefix(args.value("prefix").unwrap_or("_rexec"))
+            .map_err(|why| format!("invalid value for flag -prefix: {why}"))?;
         let replication = pause(args, "wait-repl", Duration::from_millis(200))?;
         Ok(ExecPlan {
-            prefix: prefix.to_owned(),
+            prefix,
             job: described(call, wait)?,
             scope,
             datacenter: args

@@ -133,7 +133,7 @@ impl LockPlan {
         Ok(LockPlan {
             agent: call.client()?.remote(args),
             agent_flags: abandoned::agent_flags(args),
-            prefix: prefix.to_owned(),
+            prefix,
             limit,
             name,
             timeout: timeout(args)?,
@@ -170,10 +170,22 @@ impl LockPlan {
     }
 }
 
-fn checked_prefix(given: &str) -> Result<&str, String> {
-    Some(given.trim_matches('/'))
-        .filter(|prefix| !prefix.is_empty())
-        .ok_or_else(|| "Key prefix must not be empty".to_owned())
+/// `given` without empty, `.` and `..` segments, so that all spellings of a path name the same keys.
+pub(crate) fn checked_prefix(given: &str) -> Result<String, String> {
+    let mut segments = Vec::new();
+    for segment in given.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." if segments.pop().is_some() => {}
+            ".." => return Err(format!("Key prefix {given:?} must not lead above the root")),
+            name => segments.push(name),
+        }
+    }
+
+    if segments.is_empty() {
+        return Err("Key prefix must not be empty".to_owned());
+    }
+    Ok(segments.join("/"))
 }
 
 /// `-try` and `-timeout`, which mean the same.

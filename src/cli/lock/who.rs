@@ -45,7 +45,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         OutputFormat::of(&call.args)?,
     );
     let agent = call.client()?.remote(&call.args);
-    let listing = Tokio::block_on(read(&agent, prefix))
+    let listing = Tokio::block_on(read(&agent, &prefix))
         .map_err(|error| format!("Error reading the lock {prefix:?}: {error}"))?;
     Ok(match format {
         OutputFormat::Json => Report::json(&listing),

@@ -90,6 +90,17 @@ pub(crate) fn of_flags(args: &Args, name: &str) -> Result<ServiceDefinition, Str
         socket_path: text("socket"),
         ..ServiceSpec::new(id, name)
     };
+    let is_numeric = |it: char| it.is_ascii_digit() || it == '.';
+    if spec.address.contains('.')
+        && spec.address.chars().all(is_numeric)
+        && spec.address.parse::<std::net::Ipv4Addr>().is_err()
+    {
+        return Err(format!(
+            "invalid value {:?} for flag -address: must be an IP address or a host name",
+            spec.address
+        ));
+    }
+
     spec.tags = args.values("tag").map(str::to_owned).collect();
     if let Some(port) = args.value("port") {
         spec.port = port

@@ -739,7 +739,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "-1",
         "maximum writes per second at this server; less than 0 means no limit",
     ).like("RequestLimitsWriteRate", |it| compared::request_rate(it.limits.request_limits.write_rate)),
+    later("limits.grpc_max_conns_per_client", Int),
+    later("limits.http_max_request_body_size", Int),
     later("limits.rpc_client_timeout", Span),
+    later("limits.rpc_max_header_bytes", Int),
     live(
         "limits.rpc_handshake_timeout",
         Span,

@@ -5,6 +5,12 @@ use super::ValueType::{Bool, Float, Int, Open, Span, Text, Texts};
 use super::{ConfigKey, later, live, used};
 
 pub(super) const KEYS: &[ConfigKey] = &[
+    later("feature_gates", Open),
+    later("tls.defaults.tls_ecdh_curves", Text),
+    later("tls.grpc.tls_ecdh_curves", Text),
+    later("tls.https.tls_ecdh_curves", Text),
+    later("tls.internal_rpc.tls_ecdh_curves", Text),
+    later("token_dirs", Text),
     later("telemetry.certificate", Open),
     later("telemetry.circonus_api_app", Text),
     later("telemetry.circonus_api_token", Text),

@@ -72,6 +72,8 @@ const PUBLIC: &[&str] = &[
     "tls.internal_rpc.tls_cipher_suites", "tls.internal_rpc.tls_min_version", "tls_cipher_suites",
     "tls_min_version", "ui_config.content_path", "ui_config.dashboard_url_templates", "ui_config.dir",
     "ui_config.metrics_provider", "ui_config.metrics_provider_files", "ui_content_path", "ui_dir",
+    "feature_gates", "tls.defaults.tls_ecdh_curves", "tls.grpc.tls_ecdh_curves", "tls.https.tls_ecdh_curves",
+    "tls.internal_rpc.tls_ecdh_curves", "token_dirs",
     "unix_sockets.group", "unix_sockets.mode", "unix_sockets.user", "version", "version_metadata",
     "version_prerelease", "xds",
 ];

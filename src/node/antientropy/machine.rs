@@ -188,7 +188,7 @@ impl AntiEntropy {
                 TouchedRegistration::Check(id) => self.check_touched(now, &before, id),
                 // The first output explains the check's status, so it is not deferred.
                 TouchedRegistration::Output(id)
-                    if self.check_update_interval.is_zero() || !self.has_output(&id) =>
+                    if self.check_update_interval.is_zero() || !self.has_output(&id, &before) =>
                 {
                     self.check_touched(now, &before, id);
                 }
@@ -202,12 +202,16 @@ impl AntiEntropy {
         }
     }
 
-    /// Whether the catalog is known to have any output of a check.
-    fn has_output(&self, check: &str) -> bool {
-        self.beliefs
-            .check(check)
-            .row()
-            .is_some_and(|row| !row.output.is_empty())
+    /// Whether the catalog is known to have any output of a check, and no write that clears it is on its way.
+    fn has_output(&self, check: &str, before: &LocalView) -> bool {
+        let was_empty = before
+            .checks
+            .get(check)
+            .is_some_and(|it| it.output.is_empty());
+        let is_being_cleared = was_empty && !self.deferred.contains(check);
+
+        let row = self.beliefs.check(check).row();
+        row.is_some_and(|row| !row.output.is_empty()) && !is_being_cleared
     }
 
     fn service_touched(&mut self, now: Instant, id: Arc<str>) {

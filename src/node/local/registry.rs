@@ -550,9 +550,15 @@ impl Local {
     ) -> CheckResult {
         let known = self.view.any_check(&definition.id);
         if let Some(check) = known.filter(|it| it.definition.grants_tag == definition.grants_tag) {
+            // The old output describes another probe, unless the application has written it.
+            let is_same_source = match (&check.definition.probe, &definition.probe) {
+                (Probe::Ttl { .. }, Probe::Ttl { .. }) => true,
+                (old, new) => old == new,
+            };
+            let output = Some(&check.output).filter(|_| is_same_source);
             return CheckResult {
                 status: check.status,
-                output: check.output.clone(),
+                output: output.cloned().unwrap_or_default(),
             };
         }
 

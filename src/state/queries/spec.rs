@@ -30,6 +30,10 @@ pub struct QuerySpec {
 }
 
 impl QuerySpec {
+    /// In `sent_empty` if the failover's datacenters were written as `Targets`. The previous release keeps such a name,
+    /// whereas it would drop a new field.
+    pub const AS_TARGETS: &str = "Datacenters as Targets";
+
     /// Whether it is found by a name, which `query` rules then protect. A template's name may be empty.
     pub fn is_named(&self) -> bool {
         !self.name.is_empty() || self.is_template()

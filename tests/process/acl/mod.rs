@@ -17,6 +17,7 @@ mod locks;
 pub(super) mod logins;
 mod member_events;
 mod migrate;
+mod read_back;
 mod roles;
 mod routes;
 mod secure;

@@ -2,7 +2,7 @@
 
 use super::{ClusterAcl, LEADER_TIMEOUT, unresolved};
 use crate::wire::Refusal;
-use muster_acl::{Denial, Rights, UnknownWords, parse_rules};
+use muster_acl::{Denial, Rights, UnknownWords, ignored_tenancy, parse_rules};
 
 use muster_model::simulation::if_planted;
 use muster_model::{Index, Requester, Secret, Table, Topic, decode_text};
@@ -176,6 +176,13 @@ impl<R: Runtime> ClusterAcl<'_, R> {
                     UnknownWords::Refused
                 };
                 parse_rules(&spec.rules, unknown).map_err(|error| error.to_string())?;
+                if let Some(block) = ignored_tenancy(&spec.rules) {
+                    tracing::warn!(
+                        policy = spec.name,
+                        block,
+                        "the rules inside this block neither grant nor deny anything"
+                    );
+                }
             }
             AclCommand::DeleteToken(accessor) if is_own(*accessor) => {
                 return Err(

@@ -204,9 +204,10 @@ fn row_query<B>(
     };
     let link = |kind| match name.strip_prefix("name/") {
         Some("") => Err(bad_request(format!("Missing {kind} Name"))),
+        // Consul's Go client escapes a name twice. Only `/` needs escaping, and no name has a `%`.
         Some(name) => Ok(AclLink {
             id: None,
-            name: name.to_owned(),
+            name: name.replace("%2F", "/").replace("%2f", "/"),
         }),
         None => path_id(kind, name).map(AclLink::from),
     };

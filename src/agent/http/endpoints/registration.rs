@@ -271,7 +271,8 @@ fn finish(done: Result<Option<NotStored>, LocalError>) -> Result<HttpReply, ApiE
         Err(error @ LocalError::TooLarge { .. }) => Err(ApiError::new(413, error.to_string())),
         // Consul looks up the TTL timer, not the check.
         Err(LocalError::UnknownCheck(id)) => {
-            Err(ApiError::internal(LocalError::NoTtl(id).to_string()))
+            let text = format!("{}: this agent has no such check", LocalError::NoTtl(id));
+            Err(ApiError::internal(text))
         }
         Err(
             error @ (LocalError::CheckIdTaken { .. }

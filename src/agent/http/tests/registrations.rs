@@ -419,7 +419,10 @@ fn an_agent_s_refusal_has_the_status_clients_of_consul_know() {
         let reply = served.put("/v1/agent/check/pass/c", b"").await;
         assert_eq!(
             (reply.status, reply.text()),
-            (500, "CheckID \"c\" does not have associated TTL")
+            (
+                500,
+                "CheckID \"c\" does not have associated TTL: this agent has no such check"
+            )
         );
         served.backend.refuse_changes(LocalError::ScriptsDisabled);
         let reply = served
