@@ -54,6 +54,25 @@ fn comparable(value: &mut Value) {
     }
 }
 
+/// The result of a prepared query shows no secret of a check's definition.
+fn mask_headers(result: &mut Value) {
+    fn rows<'a>(of: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+        of.get_mut(field)
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+    }
+
+    for check in rows(result, "Nodes").flat_map(|node| rows(node, "Checks")) {
+        let headers = check
+            .pointer_mut("/Definition/Header")
+            .and_then(Value::as_object_mut);
+        for values in headers.into_iter().flat_map(|it| it.values_mut()) {
+            values.as_array_mut().unwrap().fill("***".into());
+        }
+    }
+}
+
 #[test]
 fn a_restored_snapshot_answers_as_consul_did() {
     let site = Site::new("consul-snapshot");
@@ -108,6 +127,9 @@ fn a_restored_snapshot_answers_as_consul_did() {
         [&mut ours, &mut consuls["body"]]
             .into_iter()
             .for_each(comparable);
+        if path.ends_with("/execute") {
+            mask_headers(&mut consuls["body"]);
+        }
         if consuls["status"] != answer.status || answer.status == 200 && ours != consuls["body"] {
             differences.push(format!("{path}\n{ours}\n{}", consuls["body"]));
         }
