@@ -115,14 +115,14 @@ fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
 
 #[test]
 fn a_wrong_run_leaves_a_plan_that_runs_the_same() {
-    let run = json("run --plant any-length --seed 3 --out left", 1);
+    let run = json("run --plant any-length --seed 33 --out left", 1);
     let file = run["plan"].as_str().unwrap();
     assert_eq!(
         json(&format!("replay {file}"), 1)["trace_hash"],
         run["trace_hash"]
     );
     sim(&format!("replay {file} --plant none"), 0);
-    let told = sim("run --plant any-length --seed 3 --out left", 1);
+    let told = sim("run --plant any-length --seed 33 --out left", 1);
     let hint = told
         .lines()
         .find_map(|line| line.strip_prefix("  page:   cargo sim "))
@@ -323,7 +323,7 @@ fn a_search_keeps_one_plan_for_each_cause_and_resumes() {
         lines.collect::<Vec<Value>>()
     };
 
-    let first = search(3);
+    let first = search(33);
     let plan = first[0]["plan"].as_str().unwrap();
     assert_eq!(
         json(&format!("replay {plan}"), 1)["invariant"],
@@ -332,7 +332,7 @@ fn a_search_keeps_one_plan_for_each_cause_and_resumes() {
 
     // An earlier search has died during a run that does no harm.
     write_example("search/running/chaos-7.plan", "");
-    let second = search(3);
+    let second = search(33);
     assert_eq!(second.len(), 1, "the cause is known: {second:?}");
     assert!(second[0]["runs"].as_u64() > first.last().unwrap()["runs"].as_u64());
     assert_eq!(

@@ -17,7 +17,7 @@ clients none
 users n101
 storm 24s
 fault 6s for 18s block n1 syn
-fault 7s for 15s stall-connection n1 7
+fault 7s for 15s stall-connection n1 6
 program 1 on n101 user 2s patience
   at 8s n2 put w/2
   at 11s n2 put w/2

@@ -55,8 +55,8 @@ fn type_name(kind: ValueType) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::{KeyEffect, ValueType, all};
-    use crate::tests::parse;
     use crate::MergedSettings;
+    use crate::tests::parse;
 
     /// Enables the features that some keys depend on.
     const BASE: &str =
