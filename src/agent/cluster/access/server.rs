@@ -203,12 +203,16 @@ impl<R: Runtime> ClusterAcl<'_, R> {
     pub async fn reset_index(&self) -> Option<Index> {
         let disk = self.router.access().disk.clone();
         let read = on_reset_file::<R, _>(move || disk.read(RESET_FILE)).await;
-        if read
-            .as_ref()
-            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-        {
-            return None;
+        match read.as_ref().map_err(io::Error::kind) {
+            Err(io::ErrorKind::NotFound) => return None,
+            // Nothing says that the file exists, so this is no error of the operator's.
+            Err(io::ErrorKind::TimedOut) => {
+                tracing::warn!(file = RESET_FILE, "the disk does not respond");
+                return None;
+            }
+            Ok(_) | Err(_) => {}
         }
+
         let index = read.map_err(|error| error.to_string()).and_then(|bytes| {
             // Consul's manual appends with `>>`, so a second attempt leaves two numbers. The last is the newest.
             let numbers = |text: String| {
