@@ -116,13 +116,12 @@ fn a_cluster_that_has_not_formed_says_why() {
             ],
         )
         .started();
-    second.says(
+    // It has no `acl` block, and follows that of the first.
+    second.says("doctor", &["Permission denied"]);
+    second.says_to(
+        "unresolved",
         "doctor",
-        &[
-            "disagree on bootstrap_expect (3, 5)",
-            "acl.enabled is false on n2; true on n1",
-            "exit 2",
-        ],
+        &["disagree on bootstrap_expect (3, 5)", "exit 2"],
     );
 }
 
